@@ -1,12 +1,12 @@
-/* DuckDB's error texts into ours. Its first line is "<Kind> Error: <message>"; what follows
- * (candidates, a caret under our printed SQL, advice about settings) is about internals and is cut.
- * Names of our hidden functions never get out. */
+/* Translates DuckDB's error messages. The first line has the form "<Kind> Error: <message>". The following lines
+ * (candidates, a caret under the printed SQL, advice about settings) concern internals and are dropped. The names of
+ * internal functions are never exposed. */
 #include "duck/internal.h"
 
 struct kind {
     const char *prefix;
     enum kl_rc rc;
-    const char *instead; /* said in place of the engine's words */
+    const char *instead; /* replaces DuckDB's message, unless it is NULL */
 };
 static const struct kind kinds[] = {
     {"Out of Range Error: ", KL_E_TYPE, NULL},
@@ -34,7 +34,8 @@ bool kl_duck__error_breaks(const char *text) {
     return text && (strncmp(text, "FATAL", 5) == 0 || strncmp(text, "INTERNAL", 8) == 0);
 }
 
-/* Message texts that PostgreSQL words otherwise: found anywhere in the engine's line. */
+/* Errors that need different wording, usually PostgreSQL's. Each pattern may occur anywhere in the first line of
+ * DuckDB's message. */
 static const struct {
     const char *contains, *instead;
     enum kl_rc rc;
@@ -60,6 +61,7 @@ static const struct {
     {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED},
 };
 
+/* Appends a message, replacing kl_scan_n() with "table" and removing the kl_ prefix from function names. */
 static void append_without_internals(struct kl_buf *out, struct kl_slice line) {
     static const struct kl_slice scan = {"kl_scan_", 8}, hidden = {"kl_", 3};
     for (size_t i = 0; i < line.len;) {
@@ -79,8 +81,9 @@ static void append_without_internals(struct kl_buf *out, struct kl_slice line) {
     }
 }
 
-/* Both say that column "x" does not exist: Referenced column "x" not found in .., and, when the
- * output column has the same name, Column "x" referenced that exists in the SELECT clause .. */
+/* Translates DuckDB's two messages for an unknown column, and returns false for any other message. The usual one is
+ * `Referenced column "x" not found`. If an output column has the same name, it is `Column "x" referenced that exists in
+ * the SELECT clause`. */
 static bool missing_column(struct kl_slice line, struct kl_err *err) {
     static const struct kl_slice intros[] = {{"Referenced column \"", 19}, {"Column \"", 8}};
     static const char *const outros[] = {"\" not found", "\" referenced that exists in the SELECT clause"};
@@ -97,7 +100,8 @@ static bool missing_column(struct kl_slice line, struct kl_err *err) {
     return true;
 }
 
-/* Could not convert string 'x' to INT32 ..: the engine names a type by how it is stored. */
+/* Translates "Could not convert string 'x' to INT32", in which DuckDB names the storage type, into PostgreSQL's
+ * message. Returns false for any other message. */
 static bool bad_text(struct kl_slice line, struct kl_err *err) {
     static const struct kl_slice intro = {"Could not convert string '", 26};
     static const char *const types[][2] = {{"' to INT16", "smallint"}, {"' to INT32", "integer"},
@@ -114,6 +118,8 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
     return false;
 }
 
+/* Sets *err from the first line of a DuckDB error and returns its code. Known messages are translated; any other keeps
+ * `rc` and has its internal names removed. */
 static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
@@ -160,7 +166,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
             return say(kinds[i].rc, kl_slice_from(line, prefix.len), err);
         }
     }
-    if (line.len == 0 && d->refused) { /* there was none for the message either */
+    if (line.len == 0 && d->refused) { /* DuckDB could not allocate the error message either */
         return kl_fail(err, KL_E_TOO_LARGE, "%s", KL_DUCK__TOO_LARGE);
     }
     if (line.len == 0) {

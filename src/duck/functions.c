@@ -1,15 +1,18 @@
-/* Scalar functions that printed statements call. Two kinds:
+/* Scalar functions that printed statements call. There are two kinds.
  *
- * - What differs between executions of one plan (kl_current_user, kl_now, ids). They read the
- * running query and are registered as volatile, so that DuckDB neither folds them into a prepared
- * plan nor shares one id between rows.
- * - PostgreSQL's meaning where DuckDB has another: kl_div and kl_mod, and kl_nonzero(x) where the
- * types are not known, raise "division by zero" where DuckDB's division answers NULL; kl_div_2 and
- * kl_mod_2 are those of DECIMAL(38,2), see functions_decimal.c; kl_round rounds halves to even;
- * kl_years refuses dates and points in time outside of the years 1 to 9999;
- * kl_limit refuses negative counts; kl_cosine_distance, kl_l2_distance and kl_dot_distance
- * measure embeddings as kl_distance does; kl_avg(sum, count) is the exact average of integers,
- * where DuckDB's is a double. */
+ * The first kind returns values that differ between executions of one plan: kl_current_user, kl_now, generated ids and
+ * so on. These functions read the running query. They are registered as volatile, so that DuckDB neither folds them
+ * into a prepared plan nor reuses one id for several rows.
+ *
+ * The second kind provides PostgreSQL's semantics where DuckDB's differ:
+ *
+ * - kl_div and kl_mod raise "division by zero" where DuckDB returns NULL. kl_nonzero(x) does the same if the operand
+ *   types are unknown. functions_decimal.c has the decimal variants, such as kl_div_2 and kl_mod_2 for DECIMAL(38,2).
+ * - kl_round rounds halves to even.
+ * - kl_years rejects dates and timestamps outside the years 1 to 9999.
+ * - kl_limit rejects negative row counts.
+ * - kl_cosine_distance, kl_l2_distance and kl_dot_distance compare embeddings as kl_distance does.
+ * - kl_avg(sum, count) returns the exact average of integers, whereas DuckDB returns a double. */
 #include "duck/internal.h"
 
 #include <math.h>
@@ -19,8 +22,8 @@ static struct kl_duck *duck_of(duckdb_function_info info) { return kl_dk.scalar_
 
 #define fail kl_duck__function_fail
 
-/* The query, or NULL with the error set: these may not run while a statement is only being
- * prepared. */
+/* Returns the running query. Session functions must not run while a statement is only being prepared; in that case,
+ * sets an error and returns NULL. */
 static const struct kl_duck_query *running(duckdb_function_info info) {
     const struct kl_duck_query *q = duck_of(info)->query;
     if (!q) {
@@ -97,7 +100,7 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
     }
 }
 
-/* One argument, which stays what it is, or is an error. */
+/* Defines a function that returns its single argument unchanged, or fails if is_invalid(argument) is true. */
 #define CHECKED(name, ctype, wrong, rc, why)                                                                           \
     static void name(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {                             \
         duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);                                                        \
@@ -129,8 +132,8 @@ CHECKED(known_date, int32_t, !kl_duck__is_date, KL_E_TYPE, "date out of range")
 CHECKED(known_point, int64_t, !kl_duck__is_point, KL_E_TYPE, "timestamp out of range")
 #undef CHECKED
 
-/* Two arguments of one type into the same; NULL when either is. Each defines step, which may say
- * why not. */
+/* Defines a function of two arguments whose result has the same type, and is NULL if either argument is NULL. `step`
+ * computes one row and returns an error message or NULL. */
 #define BINARY(name, ctype, step)                                                                                      \
     static void name(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {                             \
         duckdb_vector l = kl_dk.data_chunk_get_vector(in, 0), r = kl_dk.data_chunk_get_vector(in, 1);                  \
@@ -171,6 +174,7 @@ static const char zero_divisor[] = "division by zero";
     }                                                                                                                  \
     BINARY(div_##name, ctype, div_step_##name)                                                                         \
     BINARY(mod_##name, ctype, mod_step_##name)
+/* Defines integer division and modulo for each width, with PostgreSQL's errors for a zero divisor and for overflow. */
 INTEGERS(i16, int16_t, INT16_MIN, "smallint")
 INTEGERS(i32, int32_t, INT32_MIN, "integer")
 INTEGERS(i64, int64_t, INT64_MIN, "bigint")
@@ -193,6 +197,7 @@ FLOATS(f64, double)
 #undef FLOATS
 #undef BINARY
 
+/* Implements kl_round, which rounds a double to the nearest integer and halves to even. */
 static void round_even(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);
     const uint64_t *validity = kl_dk.vector_get_validity(arg);
@@ -207,7 +212,8 @@ static void round_even(duckdb_function_info info, duckdb_data_chunk in, duckdb_v
     }
 }
 
-/* A row count, and whether it is that of LIMIT (else OFFSET). */
+/* Implements kl_limit(count, is_limit), which rejects a negative count. `is_limit` is true for LIMIT and false for
+ * OFFSET. */
 static void limit(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);
     const uint64_t *validity = kl_dk.vector_get_validity(arg);
@@ -226,7 +232,7 @@ static void limit(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector
     }
 }
 
-/* sum / count with 16 digits after the point, rounded half away from zero. */
+/* Implements kl_avg: sum / count with 16 fractional digits, rounded half away from zero. */
 static void average(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     duckdb_vector sums = kl_dk.data_chunk_get_vector(in, 0), counts = kl_dk.data_chunk_get_vector(in, 1);
     const uint64_t *sums_valid = kl_dk.vector_get_validity(sums), *counts_valid = kl_dk.vector_get_validity(counts);
@@ -238,8 +244,8 @@ static void average(duckdb_function_info info, duckdb_data_chunk in, duckdb_vect
             kl_duck__set_null(out, i);
             continue;
         }
-        /* An average of 64-bit integers has 19 digits before the point: 35 in all. The remainder is
-         * below the count. */
+        /* An average of 64-bit integers has at most 19 integer digits, so the result needs 35 digits in total. Scaling
+         * the remainder cannot overflow, because it is less than the count. */
         const __int128 unit = 10000000000000000LL;
         __int128 whole = sum[i] / count[i], rest = sum[i] % count[i] * unit, part = rest / count[i];
         __int128 left = rest % count[i];
@@ -276,6 +282,8 @@ static bool has_null_element(const struct vectors *v, duckdb_list_entry e) {
     return false;
 }
 
+/* Computes the distance between two embeddings for each row. Fails if their dimensions differ or an element is NULL.
+ * `name` is the SQL function's name for the error message. */
 static void distance(
     duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out, enum kl_metric m, const char *name) {
     struct vectors a = vectors_of(in, 0), b = vectors_of(in, 1);
@@ -347,7 +355,8 @@ struct variant {
     duckdb_scalar_function_t run;
 };
 
-/* One name for several types, each of n arguments of one type into the same. */
+/* Registers a function with one overload per variant. Each overload has n_args arguments and a result of the variant's
+ * type. */
 static duckdb_state register_set(
     struct kl_duck *d, const char *name, size_t n_args, const struct variant *variants, size_t n_variants) {
     duckdb_scalar_function_set set = kl_dk.create_scalar_function_set(name);
@@ -367,6 +376,7 @@ static duckdb_state register_set(
     return state;
 }
 
+/* Registers kl_nonzero, kl_years, kl_div, kl_mod, kl_round and kl_limit. */
 static duckdb_state register_arithmetic(struct kl_duck *d) {
     static const struct variant nonzero[] = {
         {DUCKDB_TYPE_SMALLINT, nonzero_i16},

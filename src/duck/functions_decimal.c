@@ -1,15 +1,15 @@
-/* What DuckDB does otherwise with decimals than the native executor: it divides them as doubles,
- * takes all digits of a double for one, and reads texts that are no numbers to us.
+/* Decimal operations for which DuckDB differs from the native executor. DuckDB divides decimals as doubles, keeps all
+ * digits when it casts a double, and accepts strings that KalamDB does not consider numbers.
  *
- * kl_div_<s> and kl_mod_<s>, s from 0 to 38, take two DECIMAL(38,s). A quotient has 16 digits after
- * the point or s, whichever is more, rounded half away from zero; a remainder has s and the sign of
- * the dividend. Both raise "division by zero".
+ * kl_div_<s> and kl_mod_<s>, for s from 0 to 38, take two DECIMAL(38,s) arguments. A quotient has max(16, s) fractional
+ * digits and is rounded half away from zero. A remainder has s fractional digits and the sign of the dividend. Both
+ * functions raise "division by zero".
  *
- * kl_dec_<s>(x, precision, lenient) is x, a double, float or text, as DECIMAL(precision,s): a double
- * with its 15 sure digits, a float with 6. What does not fit is an error, or NULL when lenient.
+ * kl_dec_<s>(x, precision, lenient) casts a double, float or string to DECIMAL(precision,s). It uses 15 significant
+ * digits of a double and 6 of a float. A value that does not fit is an error, or NULL if `lenient` is true.
  *
- * One function a scale, because a function's types are fixed; the printer brings both operands to
- * one scale. Runs on the instance's thread. */
+ * There is one function per scale, because the types of a function are fixed. The printer converts both operands to the
+ * same scale. Everything here runs on the instance's thread. */
 #include "duck/internal.h"
 
 #include <stdio.h>
@@ -19,7 +19,8 @@ typedef unsigned __int128 u128;
 
 static u128 magnitude(__int128 v) { return v < 0 ? (u128)0 - (u128)v : (u128)v; }
 
-/* The next digit of rest / divisor; both below 10^38, so that doubled they fit. */
+/* Returns the next decimal digit of *rest / divisor, and updates the remainder. Both values are less than 10^38, so
+ * doubling them cannot overflow. */
 static unsigned next_digit(u128 *rest, u128 divisor) {
     if (*rest < ((u128)1 << 124)) {
         u128 ten = *rest * 10;
@@ -28,7 +29,8 @@ static unsigned next_digit(u128 *rest, u128 divisor) {
     }
     unsigned digit = 0;
     u128 x = 0;
-    for (int bit = 3; bit >= 0; bit--) { /* ten times the rest, bit by bit of the ten */
+    for (int bit = 3; bit >= 0; bit--) {
+        /* multiply the remainder by 10, one bit at a time, and reduce it modulo the divisor */
         x *= 2;
         digit *= 2;
         if (x >= divisor) {
@@ -47,7 +49,7 @@ static unsigned next_digit(u128 *rest, u128 divisor) {
     return digit;
 }
 
-/* False: more than 38 digits. */
+/* Computes a / b with `scale` fractional digits. Returns false if the result has more than 38 digits. */
 static bool quotient(__int128 a, __int128 b, int scale, __int128 *ret) {
     u128 most = 1, divisor = magnitude(b), q = magnitude(a) / divisor, rest = magnitude(a) % divisor;
     for (int i = 0; i < 37; i++) {
@@ -67,6 +69,8 @@ static bool quotient(__int128 a, __int128 b, int scale, __int128 *ret) {
     return true;
 }
 
+/* Divides two decimal vectors, producing `scale` fractional digits. If `scale` is negative, computes the remainder
+ * instead. */
 static void evaluate(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out, int scale) {
     duckdb_vector l = kl_dk.data_chunk_get_vector(in, 0), r = kl_dk.data_chunk_get_vector(in, 1);
     const uint64_t *l_valid = kl_dk.vector_get_validity(l), *r_valid = kl_dk.vector_get_validity(r);
@@ -126,6 +130,7 @@ static enum kl_rc cast_row(struct kl_duck *d, const struct kl_duck_column *from,
     return kl_val_cast(&v, t, KL_CAST_EXPLICIT, &d->native_arena, ret, err);
 }
 
+/* Implements kl_dec_<s>(x, precision, lenient) with the native executor's cast. */
 static void cast(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);
     const int32_t *precision = kl_dk.vector_get_data(kl_dk.data_chunk_get_vector(in, 1));
@@ -154,14 +159,14 @@ static void cast(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
     kl_duck__reader_deinit(&reader);
 }
 
-/* ---- registering ---- */
+/* ---- registration ---- */
 
 static void add_parameter(duckdb_scalar_function f, duckdb_logical_type owned) {
     kl_dk.scalar_function_add_parameter(f, owned);
     kl_dk.destroy_logical_type(&owned);
 }
 
-/* Under the name that form gives with the scale; without parameters yet. */
+/* Creates a function that has no parameters yet. Its name is the printf format `form` applied to `scale`. */
 static duckdb_scalar_function make(
     struct kl_duck *d, const char *form, int scale, int result_scale, duckdb_scalar_function_t run) {
     char name[16];
@@ -190,6 +195,7 @@ static duckdb_state add_binary(
     return add(d, f);
 }
 
+/* Registers kl_dec_<scale> for DOUBLE, FLOAT and VARCHAR arguments. */
 static duckdb_state add_casts(struct kl_duck *d, int scale) {
     static const duckdb_type from[] = {DUCKDB_TYPE_DOUBLE, DUCKDB_TYPE_FLOAT, DUCKDB_TYPE_VARCHAR};
     char name[16];

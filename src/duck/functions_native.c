@@ -1,10 +1,10 @@
-/* Functions that are not DuckDB's but the native executor's: the caller hands over a list of them
- * (kl_duck_options), each becomes a scalar function under its name. So both executors run the same
- * code where DuckDB has no function of PostgreSQL's meaning.
+/* Makes functions of the native executor available in DuckDB. The caller lists them in kl_duck_options, and each is
+ * registered as a scalar function under its name. Both executors therefore run the same code wherever DuckDB has no
+ * function with PostgreSQL's semantics.
  *
- * Arguments are read cell by cell into our values, the result is written back; what a cell needs
- * comes from an arena that lives as long as a chunk. Unless it asks for NULLs a function sees none.
- * Runs on the instance's thread. */
+ * Arguments are converted to KalamDB values row by row, and the result is written back. Temporary memory comes from an
+ * arena that is reset after each row. A function receives no NULL arguments unless it requests them. Everything here
+ * runs on the instance's thread. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -27,7 +27,7 @@ static enum kl_rc read_argument(const struct argument *a, struct kl_type t, size
         *ret = kl_val_null(t.id);
         return KL_OK;
     }
-    if (t.id == KL_T_INTERVAL) { /* which leaves the engine as text only */
+    if (t.id == KL_T_INTERVAL) { /* kl_duck__read would convert an interval to text */
         duckdb_interval iv = ((const duckdb_interval *)a->column.data)[row];
         *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = {.months = iv.months, .days = iv.days, .us = iv.micros}};
         return KL_OK;
@@ -61,8 +61,8 @@ static enum kl_rc run_row(const struct kl_duck_native_slot *s, const struct argu
     return null && !f->takes_null ? KL_OK : f->run(f, s->duck->query, vals, n, arena, ret, err);
 }
 
-/* A vector of long values takes long and much memory: neither is left to DuckDB, which looks at the clock between
- * vectors only and does not count what they hold. */
+/* Checks the size of the output vector and, periodically, the deadline. A vector of long values takes much time and
+ * memory, but DuckDB checks for interrupts only between vectors and does not count their contents. */
 static enum kl_rc check_row(struct kl_duck *d, size_t row, const struct kl_duck_writer *out, struct kl_err *err) {
     if (out->bytes > kl_duck__vector_bytes(d)) {
         return kl_fail(err, KL_E_TOO_LARGE, KL_DUCK__TOO_LARGE);
@@ -70,6 +70,7 @@ static enum kl_rc check_row(struct kl_duck *d, size_t row, const struct kl_duck_
     return row % CHECK_ROWS == 0 && d->query ? kl_duck__check(d, err) : KL_OK;
 }
 
+/* Calls the native function for each row of a chunk and writes the results. Stops at the first error. */
 static enum kl_rc run_chunk(const struct kl_duck_native_slot *s, duckdb_data_chunk in, const struct argument *args,
     size_t n, struct kl_duck_writer *out, struct kl_err *err) {
     struct kl_arena *arena = &s->duck->native_arena;
@@ -89,6 +90,8 @@ static enum kl_rc run_chunk(const struct kl_duck_native_slot *s, duckdb_data_chu
     return rc;
 }
 
+/* Implements the DuckDB callback for all native functions: sets up the readers and the writer, evaluates the chunk and
+ * reports any error. */
 static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     const struct kl_duck_native_slot *s = kl_dk.scalar_function_get_extra_info(info);
     struct argument args[KL_DUCK_NATIVE_ARGS];
@@ -116,6 +119,7 @@ static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
     }
 }
 
+/* Registers one native function with DuckDB. */
 static duckdb_state add(struct kl_duck *d, struct kl_duck_native_slot *slot) {
     const struct kl_duck_native *native = slot->native;
     duckdb_scalar_function f = kl_dk.create_scalar_function();

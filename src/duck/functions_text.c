@@ -1,6 +1,7 @@
-/* kl_cat(a, b): a || b. DuckDB's own counts the result nowhere, and a vector of it may be two thousand times the
- * longest text: one short statement could take all memory of the machine. This one knows the size before it writes, and
- * refuses what is too much. Runs on the instance's thread. */
+/* Implements kl_cat(a, b), which replaces a || b. DuckDB does not account for the result of its own operator, and one
+ * vector can be about 2,000 times as large as the longest string, so a short statement could exhaust the machine's
+ * memory. This version computes the size first and rejects a result that is too large. Runs on the instance's
+ * thread. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -25,6 +26,8 @@ static bool both(const struct side *a, const struct side *b, size_t row) {
     return kl_duck__valid(a->validity, row) && kl_duck__valid(b->validity, row);
 }
 
+/* Checks that the concatenated strings of `n` rows fit the limit for one vector and that the query may continue. Sets
+ * *ret_longest to the length of the longest result. */
 static enum kl_rc check_size(
     struct kl_duck *d, const struct side *a, const struct side *b, size_t n, size_t *ret_longest, struct kl_err *err) {
     size_t total = 0;
@@ -42,6 +45,7 @@ static enum kl_rc check_size(
     return d->query ? kl_duck__check(d, err) : KL_OK;
 }
 
+/* Concatenates two string vectors. A result is NULL if either argument is NULL. */
 static void concatenate(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
     struct side a = side_of(in, 0), b = side_of(in, 1);
     size_t n = kl_dk.data_chunk_get_size(in), longest;

@@ -1,8 +1,8 @@
-/* One DuckDB instance in memory: made, locked, and made again when it broke.
+/* Creates and locks down an in-memory DuckDB instance, and recreates it after a fatal error.
  *
- * What it must not do is switched off before the first statement: no files (except below the
- * folders that it is given), no extensions, no further settings. What remains reachable from SQL is
- * computation and our scans; the printer's allow-list stands before that. */
+ * File access (except below the configured directories), extensions and changes to settings are disabled before the
+ * first statement. SQL can then only compute and read KalamDB's scans, and the printer's allowlist restricts it
+ * further. */
 #include "duck/internal.h"
 
 #include <stdio.h>
@@ -17,6 +17,7 @@ static enum kl_rc set_option(duckdb_config config, const char *name, const char 
     return KL_OK;
 }
 
+/* Sets the options that must be in place before the database is opened. */
 static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl_err *err) {
     static const char *const fixed[][2] = {
         {"threads", "1"},
@@ -29,7 +30,8 @@ static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         KL_TRY(set_option(config, fixed[i][0], fixed[i][1], err));
     }
-    /* The first loses conditions of correlated subqueries that compare by anything but =: wrong rows. */
+    /* The deliminator optimizer returns wrong rows, because it drops the conditions of correlated subqueries that use
+     * an operator other than =. */
     char disabled[64];
     snprintf(disabled, sizeof(disabled), "deliminator%s%s", d->options.joins_as_written ? ",join_order" : "",
         d->options.deep_expressions ? ",common_subexpressions" : "");
@@ -38,10 +40,10 @@ static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl
     char memory[32];
     snprintf(memory, sizeof(memory), "%zuB", d->options.memory_bytes);
     KL_TRY(set_option(config, "memory_limit", memory, err));
-    /* An empty name means no spilling; the default would be a folder beside the process. It cannot
-     * change any more once access is off. */
+    /* An empty name disables spilling; by default DuckDB would spill into the working directory. The setting cannot be
+     * changed once external access is disabled. */
     KL_TRY(set_option(config, "temp_directory", d->temp_dir ? d->temp_dir : "", err));
-    /* With folders it stays on until they are known: see allow_folders. */
+    /* If directories are configured, external access stays enabled until allow_directories has listed them. */
     return set_option(config, "enable_external_access", d->options.n_folders > 0 ? "true" : "false", err);
 }
 
@@ -56,7 +58,8 @@ static enum kl_rc run_setup(struct kl_duck *d, const char *sql, struct kl_err *e
     return rc;
 }
 
-/* A folder below another one is left out: it would hide the outer one from DuckDB's search. */
+/* Returns true if `directory` is inside another allowed directory. Such an entry must be omitted, because it would hide
+ * the outer one from DuckDB's lookup. */
 static bool is_inner(const struct kl_duck_options *o, const char *folder) {
     for (size_t i = 0; i < o->n_folders; i++) {
         size_t n = strlen(o->folders[i]);
@@ -67,7 +70,7 @@ static bool is_inner(const struct kl_duck_options *o, const char *folder) {
     return false;
 }
 
-/* Names the folders, then ends all other access. */
+/* Allows access to the configured directories, and then disables all other external access. */
 static enum kl_rc allow_folders(struct kl_duck *d, struct kl_err *err) {
     const struct kl_duck_options *o = &d->options;
     if (o->n_folders == 0) {
@@ -110,6 +113,8 @@ static void close_instance(struct kl_duck *d) {
     d->n_slots = 0;
 }
 
+/* Opens and configures the database and its connection, locks the configuration, and registers the functions. Closes
+ * the instance again on failure. */
 static enum kl_rc open_instance(struct kl_duck *d, struct kl_err *err) {
     duckdb_config config;
     if (kl_dk.create_config(&config) != DuckDBSuccess) {
@@ -133,8 +138,8 @@ static enum kl_rc open_instance(struct kl_duck *d, struct kl_err *err) {
     if (rc == KL_OK) {
         rc = allow_folders(d, err);
     }
-    /* The zone's setting belongs to a part that exists only now, so the lock comes last. The printer of statements has
-     * a limit of its own for their depth. */
+    /* The time zone setting exists only once the database is open, so the configuration is locked last. DuckDB's
+     * expression depth limit is raised because the SQL printer enforces its own. */
     const char *const setup[] = {
         "SET TimeZone='UTC'", "SET max_expression_depth=100000", "SET lock_configuration=true"};
     for (size_t i = 0; rc == KL_OK && i < KL_LEN(setup); i++) {
@@ -155,7 +160,8 @@ enum kl_rc kl_duck_new(const struct kl_duck_options *options, struct kl_duck **r
     d->options = *options;
     d->options.memory_bytes = options->memory_bytes ? options->memory_bytes : DEFAULT_MEMORY_BYTES;
     d->options.temp_dir = NULL;
-    if (options->temp_dir && *options->temp_dir) { /* all instances give their files the same names */
+    if (options->temp_dir && *options->temp_dir) {
+        /* each instance needs its own directory, because all use the same file names */
         d->temp_dir = kl_xprintf("%s/spill-%016llx", options->temp_dir, (unsigned long long)kl_random_u64());
     }
     kl_map_init(&d->plans);

@@ -1,5 +1,5 @@
-/* Shared inside duck/ only. Everything here belongs to the one thread of its kl_duck, the watch
- * list excepted. */
+/* Internal declarations of duck/. All state belongs to the thread that uses the instance, except for the watchdog's
+ * list. */
 #ifndef KL_DUCK_INTERNAL_H
 #define KL_DUCK_INTERNAL_H
 
@@ -10,9 +10,9 @@
 
 /* ---- lib.c ---- */
 
-/* The functions of libduckdb.so that this folder uses, found with dlsym. kl_dk.query(...) is
- * duckdb_query(...); the types come from duckdb.h, so a wrong argument does not compile. Filled
- * once by kl_duck__load, read-only afterwards. */
+/* The functions of libduckdb.so that this module uses, resolved with dlsym. For example, kl_dk.query(...) calls
+ * duckdb_query(...). The types come from duckdb.h, so the compiler checks the arguments. kl_duck__load fills the table
+ * once, and it is read-only afterwards. */
 /* clang-format off */
 #define KL_DK_FUNCTIONS(X)                                                                         \
     X(create_config) X(set_config) X(destroy_config) X(open_ext) X(close)       \
@@ -66,160 +66,185 @@ struct kl_dk {
 };
 extern struct kl_dk kl_dk;
 
-/* Any thread. After a failure the next call tries again. KL_E_INTERNAL: says where it looked and
- * what to run. */
+/* Loads the library unless it is already loaded. Thread-safe. On failure, returns KL_E_INTERNAL with the reason, and
+ * the next call tries again. */
 enum kl_rc kl_duck__load(struct kl_err *err);
 
-/* ---- memory.c: what DuckDB takes from the system and does not count ---- */
-/* library: of dlopen. Once. */
+/* ---- memory.c: limits on memory that DuckDB allocates without accounting for it ---- */
+/* Installs the hooks in DuckDB's jemalloc. `library` is the handle from dlopen. Called once. */
 enum kl_rc kl_duck__memory_init(void *library, struct kl_err *err);
-/* Before a thread frees what others have taken: jemalloc makes a thread's state with its first call, which waits for
- * itself when that is a free of a large block. */
+/* Initializes jemalloc's state for this thread. Call it before the thread frees memory that other threads allocated:
+ * jemalloc creates that state in a thread's first call, and deadlocks if that call frees a large block. */
 void kl_duck__memory_enter(void);
-/* Around everything that DuckDB does for d->query, on one thread. */
+/* Starts attributing this thread's allocations to d->query. */
 void kl_duck__memory_begin(struct kl_duck *d);
+/* Stops attributing allocations to d->query, and releases the memory charged to its user. */
 void kl_duck__memory_end(struct kl_duck *d);
-/* Between the two: what the thread has taken less what it has freed, for differences. 0: not known. */
+/* Returns the bytes that this thread has allocated minus those that it has freed, or 0 if unknown. Only the difference
+ * between two calls during a query is meaningful. */
 uint64_t kl_duck__memory_held(void);
-/* Gives unused memory back to the system, which jemalloc keeps until the next queries. Any thread, once the library is
- * loaded. */
+/* Returns unused memory to the operating system; jemalloc would otherwise retain it for later queries. May be called on
+ * any thread once the library is loaded. */
 void kl_duck__memory_trim(void);
 
 /* ---- planning.c: limits for DuckDB's planner ---- */
 /* Finds the functions of the library that planning.c must recognize. Called once, when the library is loaded. */
 enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err);
-/* Enclose a call that plans d->query on this thread. The second returns false if the planner was stopped; the
- * reason is then in d->failure. */
+/* Starts enforcing limits on this thread, before a call that plans d->query. */
 void kl_duck__planning_begin(struct kl_duck *d);
+/* Stops enforcing limits after the planning call. Returns false if the planner was stopped; d->failure then has the
+ * reason. */
 bool kl_duck__planning_end(struct kl_duck *d);
 /* Stops charging the user for the plan, at the end of d->query. */
 void kl_duck__planning_release(struct kl_duck *d);
 
-/* One prepared statement, kept by plan id. Linked from most to least recently used. */
+/* A prepared statement, cached by plan id. The entries form a list from most to least recently used. */
 struct kl_duck_plan {
     struct kl_duck_plan *newer, *older;
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
-    int64_t held;    /* bytes of its plan, and that its last run has left in it */
-    size_t n_params; /* that the text names; our $7 may be DuckDB's $1 */
+    int64_t held;    /* bytes used by the plan, plus those that its last run left allocated */
+    size_t n_params; /* number of parameters in the text; they are renumbered, so our $7 may be DuckDB's $1 */
     struct kl_duck_param {
-        size_t number;       /* ours, from 1 */
-        struct kl_type type; /* what the engine wants; KL_T_NULL: it has not decided */
+        size_t number;       /* the caller's parameter number, starting at 1 */
+        struct kl_type type; /* type that DuckDB resolved; KL_T_NULL if it resolved none */
     } * params;
 };
 
-/* Which of the registered objects is a callback about. */
+/* Callback context that identifies one registered scan function of an instance. */
 struct kl_duck_slot {
     struct kl_duck *duck;
     size_t index;
 };
 
-struct kl_duck_native_slot; /* functions_native.c */
+struct kl_duck_native_slot; /* defined in functions_native.c */
 
 struct kl_duck {
     struct kl_duck_options options;
-    char *temp_dir; /* its own, which DuckDB makes and removes; owned; or NULL */
+    char *temp_dir; /* private spill directory, which DuckDB creates and removes; owned, may be NULL */
     duckdb_database db;
     duckdb_connection con;
-    const struct kl_duck_query *query; /* the one that runs; NULL between */
-    struct kl_err failure;             /* the first error of a source, sink, limit: more telling than DuckDB's
-                                          wording of it */
+    const struct kl_duck_query *query; /* the running query, or NULL */
+    /* first error from a source, a sink or a limit; reported in place of DuckDB's less precise message */
+    struct kl_err failure;
     struct kl_duck_scan_state *open_scans;
-    bool broken; /* DuckDB reported an internal error: made anew before the next query */
+    bool broken; /* the instance is unusable after an internal error, and is recreated before the next query */
     struct kl_duck_slot slots[KL_DUCK_MAX_SCANS];
-    size_t n_slots;                      /* that are registered: as many as a statement has needed */
+    size_t n_slots; /* number of registered scan functions, which is the most that any statement has needed */
     struct kl_duck_native_slot *natives; /* owned */
-    /* Cells of a native function's call. Here, since an exception of DuckDB's may pass the call's end. */
+    /* Arena for the values of a native function call. It is stored here because a DuckDB exception may skip the end of
+     * the call. */
     struct kl_arena native_arena;
-    /* prepared statements */
+    /* cache of prepared statements */
     struct kl_map plans;
     struct kl_duck_plan *newest, *oldest;
     int64_t held_by_plans;
-    /* memory.c: bytes of the thread before the query, and of the query that its user pays for */
+    /* Used by memory.c: the thread's allocated bytes before the query, and the bytes charged to the query's user. */
     uint64_t held_before;
     size_t charged;
-    bool refused;          /* the query did not get memory */
+    bool refused;          /* an allocation for the query has failed */
     bool starved;          /* the process is low on memory, so further allocations fail */
-    struct {               /* planning.c, for the running query */
-        int64_t bytes;     /* that the planner holds */
+    struct {               /* state of planning.c for the running query */
+        int64_t bytes;     /* bytes that the planner currently holds */
         int64_t unchecked; /* bytes allocated since the last check */
         size_t charged;
-        bool stopped; /* an allocation was refused */
+        bool stopped; /* an allocation was made to fail */
     } planner;
-    /* guarded by the watch lock */
+    /* The following fields are protected by the watchdog's lock. */
     struct kl_duck *watch_next;
     bool watched;
     enum kl_rc watch_verdict; /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
 };
 
 /* ---- instance.c ---- */
+/* Recreates the instance if an earlier error has made it unusable. */
 enum kl_rc kl_duck__reopen_if_broken(struct kl_duck *d, struct kl_err *err);
 
-/* KL_E_TIMEOUT or KL_E_CANCELLED when the running query should stop. */
+/* Returns KL_E_TIMEOUT or KL_E_CANCELLED if the running query should stop, and KL_OK otherwise. */
 static inline enum kl_rc kl_duck__check(struct kl_duck *d, struct kl_err *err) {
     return kl_until_check(&d->query->until, err);
 }
-/* What the cells of one vector may hold: DuckDB does not count them against its limit. */
+/* Returns the maximum size of the values in one vector. DuckDB does not count them against its own memory limit. */
 static inline size_t kl_duck__vector_bytes(const struct kl_duck *d) { return d->options.memory_bytes / 4; }
 #define KL_DUCK__MEMORY_LOW "the server has too little memory left for this query; try again later"
 #define KL_DUCK__TOO_LARGE "the query needs more memory than its limit allows"
 
 /* ---- prepared.c ---- */
+/* Returns the prepared statement for q->plan_id in *ret, preparing it if it is not cached. The cache owns the
+ * statement. */
 enum kl_rc kl_duck__prepare(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan **ret, struct kl_err *err);
+/* Removes a prepared statement from the cache and frees it. */
 void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p);
+/* Frees all cached prepared statements. */
 void kl_duck__forget_all(struct kl_duck *d);
-/* After a run that has left so many bytes more, or fewer, than the last. Any statement may be forgotten, p too. */
+/* Adjusts the memory attributed to `p` by `bytes`, which may be negative, after a run. This may evict any cached
+ * statement, including `p`. */
 void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes);
+/* Binds the values of `q` to the prepared statement, casting untyped literals to the types that DuckDB resolved.
+ * Returns KL_E_INVALID_PARAMETER if a value is missing or unusable. */
 enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_query *q, struct kl_err *err);
 
-/* ---- watch.c: interrupts queries that nobody asks for any more ---- */
+/* ---- watchdog.c: interrupts queries that have timed out or were canceled ---- */
+/* Registers the running query with the watchdog, if it has a deadline or can be canceled. */
 void kl_duck__watch_begin(struct kl_duck *d);
-enum kl_rc kl_duck__watch_end(struct kl_duck *d); /* the verdict */
+/* Unregisters the query. Returns KL_E_TIMEOUT or KL_E_CANCELLED if the watchdog interrupted it, and KL_OK otherwise. */
+enum kl_rc kl_duck__watch_end(struct kl_duck *d);
 
 /* ---- types.c ---- */
-/* Owned by the caller; NULL for a type that no column can have. */
+/* Returns DuckDB's logical type for `t`, which the caller must destroy. Returns NULL for a type that no column can
+ * have. */
 duckdb_logical_type kl_duck__logical(struct kl_type t);
-duckdb_type kl_duck__type_id(uint8_t id); /* DuckDB's type for one of ours */
-/* Ours for a type of DuckDB's; nested types and those without a twin become TEXT. */
+duckdb_type kl_duck__type_id(uint8_t id); /* Returns DuckDB's type id for a KalamDB type id. */
+/* Returns the KalamDB type for a DuckDB type. Nested types and those without an equivalent become TEXT. */
 struct kl_type kl_duck__type_of(duckdb_logical_type t);
 
-/* ---- scan.c, functions.c: registered once an instance ---- */
+/* ---- scan.c, functions.c: functions that are registered once per instance ---- */
+/* Closes all row sources that the query's scans have left open. */
 void kl_duck__close_sources(struct kl_duck *d);
+/* Ensures that the table functions for the first `n` scans are registered. */
 enum kl_rc kl_duck__need_scans(struct kl_duck *d, size_t n, struct kl_err *err);
+/* Registers all scalar functions and custom types with the instance. */
 enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err);
-duckdb_state kl_duck__register_decimals(struct kl_duck *d); /* functions_decimal.c */
-duckdb_state kl_duck__register_natives(struct kl_duck *d);  /* functions_native.c */
-duckdb_state kl_duck__register_texts(struct kl_duck *d);    /* functions_text.c */
-duckdb_state kl_duck__register_types(struct kl_duck *d);    /* own_types.c */
+/* Registers division, modulo and casts for decimals (functions_decimal.c). */
+duckdb_state kl_duck__register_decimals(struct kl_duck *d);
+/* Registers the native executor's functions from the options (functions_native.c). */
+duckdb_state kl_duck__register_natives(struct kl_duck *d);
+duckdb_state kl_duck__register_texts(struct kl_duck *d); /* Registers string concatenation (functions_text.c). */
+/* Registers the types that DuckDB lacks, and their casts (custom_types.c). */
+duckdb_state kl_duck__register_types(struct kl_duck *d);
 
-/* ---- write.c: our values into DuckDB's vectors ---- */
+/* ---- write.c: writes KalamDB values into DuckDB vectors ---- */
 struct kl_duck_writer {
     struct kl_type type;
     duckdb_vector vec;
     void *data;
-    uint64_t *validity; /* NULL until the first NULL */
-    float *floats;      /* EMBEDDING: elements of the child */
-    size_t bytes;       /* of texts and elements that the vector holds outside of its cells */
-    __int128 bound;     /* DECIMAL: above every value */
+    uint64_t *validity; /* validity mask; NULL until the first NULL value is written */
+    float *floats;      /* for EMBEDDING, the elements of the child vector */
+    size_t bytes;       /* bytes of strings and array elements that the vector stores outside its cells */
+    __int128 bound;     /* for DECIMAL, 10^precision, which every magnitude must be less than */
 };
+/* Initializes a writer for a vector of type `t`. */
 void kl_duck__writer_init(struct kl_duck_writer *w, struct kl_type t, duckdb_vector vec);
-/* KL_E_CORRUPT when the value is not of the writer's type. */
+/* Writes a value into the given row. Returns KL_E_CORRUPT if the value does not fit the writer's type. */
 enum kl_rc kl_duck__write(struct kl_duck_writer *w, size_t row, const struct kl_val *v);
-/* The rows of a batch. Long texts are not copied: as with its own tables, DuckDB keeps none beyond the next chunk. */
+/* Writes one column of a row batch. Long strings are referenced instead of copied, which is safe because DuckDB does
+ * not use them beyond the next chunk, as with its own tables. */
 enum kl_rc kl_duck__write_vector(
     struct kl_duck_writer *w, const struct kl_column_vector *v, const struct kl_row_batch *b);
 
-/* ---- read.c: DuckDB's vectors into our values ---- */
+/* ---- read.c: reads DuckDB vectors into KalamDB values ---- */
 struct kl_duck_reader {
     duckdb_type id;
-    uint8_t width, scale;        /* DECIMAL */
-    duckdb_type internal;        /* DECIMAL, ENUM */
-    struct kl_type type;         /* what comes out */
+    uint8_t width, scale;        /* precision and scale of a DECIMAL */
+    duckdb_type internal;        /* storage type of a DECIMAL or an ENUM */
+    struct kl_type type;         /* type of the values that the reader produces */
     duckdb_logical_type logical; /* owned */
 };
+/* Initializes a reader for a logical type, and takes ownership of that type. */
 void kl_duck__reader_init(struct kl_duck_reader *r, duckdb_logical_type owned);
+/* Destroys the reader's logical type. */
 void kl_duck__reader_deinit(struct kl_duck_reader *r);
 /* One column of one chunk. */
 struct kl_duck_column {
@@ -228,39 +253,49 @@ struct kl_duck_column {
     const void *data;
     const uint64_t *validity;
 };
+/* Prepares `c` for reading one vector. The column borrows `r` and `vec`. */
 void kl_duck__column_init(struct kl_duck_column *c, const struct kl_duck_reader *r, duckdb_vector vec);
-/* Borrows from the chunk and the arena. KL_E_TYPE: out of our range. */
+/* Reads one value, which borrows from the chunk or the arena. Returns KL_E_TYPE if the value is outside the range of
+ * KalamDB's type. */
 enum kl_rc kl_duck__read(
     const struct kl_duck_column *c, size_t row, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-/* A cell of HUGEINT or of a wide DECIMAL: DuckDB aligns them to 8 bytes only. */
+/* A cell of a HUGEINT or a wide DECIMAL, which DuckDB aligns to only 8 bytes. */
 typedef __int128 kl_duck__huge __attribute__((aligned(8)));
-/* The years 1 to 9999, as everywhere; DuckDB's own range is wider and has infinities. */
+/* The years 1 to 9999, which KalamDB supports, in days since 1970. DuckDB's own range is wider and includes
+ * infinities. */
 #define KL_DUCK__FIRST_DAY (-719162)
 #define KL_DUCK__LAST_DAY 2932896
+/* Returns true if a date, in days since 1970, is within the years 1 to 9999. */
 static inline bool kl_duck__is_date(int32_t days) { return days >= KL_DUCK__FIRST_DAY && days <= KL_DUCK__LAST_DAY; }
+/* Returns true if a timestamp, in microseconds since 1970, is within the years 1 to 9999. */
 static inline bool kl_duck__is_point(int64_t us) {
     const int64_t day_us = INT64_C(86400000000);
     return us >= KL_DUCK__FIRST_DAY * day_us && us < (KL_DUCK__LAST_DAY + 1) * day_us;
 }
+
+/* Returns true if the row is not NULL according to a validity mask. Without a mask, no row is NULL. */
 static inline bool kl_duck__valid(const uint64_t *validity, size_t row) {
     return !validity || (validity[row / 64] >> (row % 64) & 1);
 }
-/* Of a vector that is being written. */
+/* Marks a row of an output vector as NULL. */
 static inline void kl_duck__set_null(duckdb_vector vec, size_t row) {
     kl_dk.vector_ensure_validity_writable(vec);
     kl_dk.vector_get_validity(vec)[row / 64] &= ~(UINT64_C(1) << (row % 64));
 }
 
-/* ---- nested.c: LIST, STRUCT, MAP and friends as JSON text ---- */
+/* ---- nested.c: converts LIST, ARRAY, STRUCT and MAP values to JSON ---- */
+/* Appends one value as JSON. `depth` is the current nesting level. Sets out->failed if the value is nested too deeply
+ * or cannot be read. */
 void kl_duck__nested_json(duckdb_vector vec, duckdb_logical_type t, size_t row, unsigned depth, struct kl_buf *out);
 
 /* ---- errors.c ---- */
-/* Translates DuckDB's text into ours. */
+/* Translates a DuckDB error message into *err, and returns its result code. */
 enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_err *err);
-/* Remembers the first failure of the running query; returns its code. */
+/* Records `err` if it is the running query's first failure, and returns its result code. */
 enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err);
-/* Inside a scalar function: the statement fails for this reason. */
+/* Fails the statement from inside a scalar function whose extra info is the instance. */
 void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, const char *text);
-bool kl_duck__error_breaks(const char *text); /* the instance cannot be used afterwards */
+/* Returns true if a DuckDB error message means that the instance can no longer be used. */
+bool kl_duck__error_breaks(const char *text);
 
 #endif

@@ -1,6 +1,7 @@
-/* Finding and loading libduckdb.so: $KALAMDB_DUCKDB_LIBRARY, a path, when it is set, else the loader's own search. That
- * begins with the program's RUNPATH: $ORIGIN/../lib/kalamdb of an installed one, build/deps/duckdb in the build folder.
- * Never unloaded: DuckDB keeps threads and static state of its own. */
+/* Finds and loads libduckdb.so. If $KALAMDB_DUCKDB_LIBRARY is set, it is the path of the library. Otherwise the dynamic
+ * loader searches for it, starting with the program's RUNPATH: $ORIGIN/../lib/kalamdb when installed, or
+ * build/deps/duckdb in the build directory. The library is never unloaded, because DuckDB has its own threads and
+ * static state. */
 #include "duck/internal.h"
 #include "duck/duck.h"
 
@@ -11,10 +12,10 @@
 struct kl_dk kl_dk;
 
 static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
-static bool loaded; /* guarded by load_lock */
+static bool loaded; /* protected by load_lock */
 
 static void *open_library(struct kl_err *err) {
-    /* Ignored when the program runs with more rights than its caller. */
+    /* secure_getenv ignores the variable if the program runs with elevated privileges. */
     const char *override = secure_getenv("KALAMDB_DUCKDB_LIBRARY");
     void *handle = dlopen(override && *override ? override : "libduckdb.so", RTLD_NOW | RTLD_LOCAL);
     if (!handle) {
@@ -25,6 +26,7 @@ static void *open_library(struct kl_err *err) {
     return handle;
 }
 
+/* Opens the library, resolves its functions and installs the memory and planner limits. The caller holds load_lock. */
 static enum kl_rc load_once(struct kl_err *err) {
     void *handle = open_library(err);
     if (!handle) {

@@ -1,15 +1,18 @@
-/* Bounds the memory that a query takes from the system beside DuckDB's buffers.
+/* Limits the memory that a query allocates outside DuckDB's buffer manager.
  *
- * DuckDB's own limit counts what it can spill: hash tables, sorts, rows of windows. States of aggregates, lists and
- * long texts come straight from its allocator, jemalloc, uncounted, and one chunk of a window can make gigabytes of
- * them. So jemalloc asks here before it takes memory from the system (its extent hooks). An instance has one thread,
- * so all that the thread has allocated since the query began is the query's. What exceeds the instance's limit is
- * charged to the user; a refusal is a failed allocation, which DuckDB turns into an "Out of Memory Error". A query
- * past its deadline is refused, too: such a chunk can take minutes, and looks at no interrupt. So are all queries while
- * the process has little memory left: writes need it more, and nothing can refuse the store. docs/adr/032 weighs this
- * against the other ways.
+ * DuckDB's own limit counts only what it can spill: hash tables, sorts and the rows of windows. Aggregate states, lists
+ * and long strings come directly from its allocator, jemalloc, without being counted, and one chunk of a window
+ * function can create gigabytes of them. This file therefore installs extent hooks, which jemalloc calls before it
+ * requests memory from the operating system.
  *
- * DuckDB is built without jemalloc where pages may be larger than 4 KiB. There only its own limit holds. */
+ * An instance has one thread, so everything that the thread has allocated since the query started belongs to the query.
+ * The amount above the instance's limit is charged to the user. If the charge is rejected, the allocation fails and
+ * DuckDB reports an "Out of Memory Error". Allocations also fail after the query's deadline, because such a chunk can
+ * take minutes without checking for an interrupt. They fail for all queries while the process is low on memory, because
+ * writes take priority and the store's allocations cannot be rejected. docs/adr/032 discusses the alternatives.
+ *
+ * On platforms whose pages may be larger than 4 KiB, DuckDB is built without jemalloc, and only its own limit
+ * applies. */
 #include "duck/internal.h"
 
 #include <dlfcn.h>
@@ -17,10 +20,10 @@
 #include <stdio.h>
 
 #define ALL_ARENAS "4096"
-#define GROW_BYTES ((size_t)4 << 20) /* jemalloc takes memory ahead in steps that double up to this */
+#define GROW_BYTES ((size_t)4 << 20) /* jemalloc reserves memory in steps that double up to this size */
 
-/* Of jemalloc 5.3, in its order: another version is refused. The functions that are not replaced are never called from
- * here. */
+/* struct extent_hooks mirrors the layout in jemalloc 5.3, so any other version is rejected. The hooks that are not
+ * replaced are never called from this file. */
 #define VERSION "5.3."
 struct extent_hooks {
     void *(*alloc)(struct extent_hooks *h, void *addr, size_t size, size_t align, bool *zero, bool *commit, unsigned i);
@@ -31,8 +34,10 @@ static int (*_Atomic mallctl)(const char *name, void *old, size_t *old_len, void
 static struct extent_hooks *usual, counting;
 
 static __thread struct kl_duck *running;
-static __thread const uint64_t *allocated, *freed; /* jemalloc's counters of this thread, in bytes */
+static __thread const uint64_t *allocated, *freed; /* jemalloc's byte counters for this thread */
 
+/* Returns true if the running query may allocate `size` more bytes, and adjusts its user's charge to the amount above
+ * the instance's limit. */
 static bool may_take(struct kl_duck *d, size_t size) {
     size_t held = (size_t)(*allocated - *freed - d->held_before) + size, most = d->options.memory_bytes;
     size_t beyond = (int64_t)held > (int64_t)most ? held - most : 0;
@@ -63,10 +68,12 @@ static void *take(struct extent_hooks *h, void *addr, size_t size, size_t align,
     return taken;
 }
 
-/* Before any other thread uses the library. */
+/* Installs the allocation hook in one jemalloc arena, and returns false on failure. Must be called before any other
+ * thread uses the library. */
 static bool set_hooks(unsigned arena) {
     struct extent_hooks *hooks = &counting;
-    const size_t no_shared_arena = SIZE_MAX, grow = GROW_BYTES; /* for large blocks */
+    /* a threshold of SIZE_MAX keeps large blocks out of jemalloc's shared oversize arena */
+    const size_t no_shared_arena = SIZE_MAX, grow = GROW_BYTES;
     size_t len = sizeof usual;
     char name[64];
     snprintf(name, sizeof name, "arena.%u.extent_hooks", arena);
@@ -105,7 +112,7 @@ enum kl_rc kl_duck__memory_init(void *library, struct kl_err *err) {
 }
 
 uint64_t kl_duck_memory_bytes(void) {
-    uint64_t now = 1; /* figures are those of the last epoch */
+    uint64_t now = 1; /* advancing the epoch refreshes jemalloc's statistics */
     size_t bytes = 0, len = sizeof bytes;
     bool known = mallctl && mallctl("epoch", NULL, NULL, &now, sizeof now) == 0 &&
                  mallctl("stats.resident", &bytes, &len, NULL, 0) == 0;

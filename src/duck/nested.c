@@ -1,10 +1,11 @@
-/* Lists, structs and maps as JSON text: [1,2,null], {"a":1}. Leaves follow the rules of
- * kl_val_to_json, except that 64-bit integers and decimals are numbers, as PostgreSQL's to_json
- * writes them, and temporal values are text. */
+/* Converts lists, structs and maps to JSON text, such as [1,2,null] or {"a":1}. Scalar values follow the rules of
+ * kl_val_to_json, except that 64-bit integers and decimals are written as numbers, as PostgreSQL's to_json does, and
+ * temporal values as strings. */
 #include "duck/internal.h"
 
 #define MAX_DEPTH 64
 
+/* Appends a scalar value as JSON. Infinities and NaN are written as strings. */
 static void leaf(duckdb_vector vec, duckdb_logical_type t, size_t row, struct kl_buf *out) {
     struct kl_duck_reader r;
     struct kl_duck_column c;
@@ -65,6 +66,7 @@ static void array_json(duckdb_vector vec, duckdb_logical_type t, size_t row, uns
     kl_dk.destroy_logical_type(&child);
 }
 
+/* Appends a struct as a JSON object. Unnamed fields are called f1, f2 and so on. */
 static void struct_json(duckdb_vector vec, duckdb_logical_type t, size_t row, unsigned depth, struct kl_buf *out) {
     kl_buf_putc(out, '{');
     for (size_t i = 0; i < kl_dk.struct_type_child_count(t) && !out->failed; i++) {
@@ -86,7 +88,7 @@ static void struct_json(duckdb_vector vec, duckdb_logical_type t, size_t row, un
     kl_buf_putc(out, '}');
 }
 
-/* A map is a list of two-column structs: [{"key":k,"value":v}]. */
+/* Appends a map as an array of key-value objects: [{"key":k,"value":v}]. */
 static void map_json(duckdb_vector vec, duckdb_logical_type t, size_t row, unsigned depth, struct kl_buf *out) {
     const duckdb_list_entry *e = &((const duckdb_list_entry *)kl_dk.vector_get_data(vec))[row];
     duckdb_vector entries = kl_dk.list_vector_get_child(vec);

@@ -1,7 +1,7 @@
-/* Types that DuckDB does not have, as INET: to it they are texts or bytes with a name of their own, kl_inet, which
- * compares, sorts and groups as they are. Only to and from text do they need us: two casts, which run our codec.
+/* Registers the types that DuckDB lacks, such as INET. To DuckDB, each is a VARCHAR or BLOB with an alias such as
+ * kl_inet, and is compared, sorted and grouped as that base type. Only the casts to and from text need KalamDB's codec.
  *
- * Runs on the instance's thread. */
+ * Everything here runs on the instance's thread. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -11,6 +11,8 @@ struct own_cast {
     struct kl_type from, to;
 };
 
+/* Casts `n` rows, and returns false if any of them fails. In a TRY_CAST, a failed row becomes NULL; otherwise it fails
+ * the statement. */
 static bool cast_rows(const struct own_cast *c, duckdb_function_info info, size_t n, const struct kl_duck_column *in,
     struct kl_duck_writer *out) {
     struct kl_arena *arena = &c->duck->native_arena;
@@ -50,7 +52,8 @@ static bool run_cast(duckdb_function_info info, idx_t n, duckdb_vector in, duckd
     return ok;
 }
 
-/* implicitly: a text beside such a value becomes one. */
+/* Registers a cast. If `implicitly` is set, DuckDB also applies it automatically, for example when a string is compared
+ * with a value of the type. */
 static duckdb_state add_cast(struct kl_duck *d, struct kl_type from, struct kl_type to, bool implicitly) {
     duckdb_logical_type source = kl_duck__logical(from), target = kl_duck__logical(to);
     duckdb_cast_function f = kl_dk.create_cast_function();

@@ -1,5 +1,5 @@
-/* Decimals of Parquet files that have more digits than ours. DuckDB reads them as DOUBLE, and those whose bytes are no
- * multiple of 8 as other numbers altogether. */
+/* Detects Parquet decimals with more than the 38 digits that KalamDB supports. DuckDB reads them as DOUBLE, and returns
+ * completely wrong numbers if their size is not a multiple of 8 bytes. */
 #include "duck/duck.h"
 
 #include <stdio.h>
@@ -7,7 +7,7 @@
 struct finding {
     struct kl_sink sink;
     char name[64];
-    long long digits; /* 0: there is none */
+    long long digits; /* precision of the offending column; 0 if none was found */
 };
 
 static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {

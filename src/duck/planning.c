@@ -15,14 +15,17 @@
 #include <stdlib.h>
 #include <unwind.h>
 
-#define CHECK_BYTES ((int64_t)4 << 20)  /* allocated between two checks */
-#define LEAST_BYTES ((size_t)1 << 10)   /* that an allocation counts as, so that slow loops are checked too */
-#define RETRY_BYTES ((int64_t)61 << 10) /* after an allocation that could not fail; a prime, to avoid a loop's period */
-#define GRACE_BYTES (4 * CHECK_BYTES)   /* for DuckDB to report a failure */
-#define CHARGE_BYTES ((size_t)1 << 20)  /* a plan is charged in steps of at least this size */
-#define LARGE_BYTES ((size_t)8 << 20)   /* a smaller plan may use the reserve of the process */
+#define CHECK_BYTES ((int64_t)4 << 20) /* bytes allocated between two checks */
+/* minimum size that an allocation counts as, so that slow loops are checked too */
+#define LEAST_BYTES ((size_t)1 << 10)
+/* Bytes until the next check if an allocation was not allowed to fail. The factor is prime, to avoid matching the
+ * period of a loop. */
+#define RETRY_BYTES ((int64_t)61 << 10)
+#define GRACE_BYTES (4 * CHECK_BYTES)  /* bytes that DuckDB may allocate unchecked while it reports a failure */
+#define CHARGE_BYTES ((size_t)1 << 20) /* a plan is charged in steps of at least this size */
+#define LARGE_BYTES ((size_t)8 << 20)  /* plans up to this size may use the process's memory reserve */
 
-/* CMakeLists.txt exports them. The definitions are weak, because the runtime of a fuzzer brings its own. */
+/* CMakeLists.txt exports these operators. The definitions are weak, because a fuzzer's runtime provides its own. */
 #define OPERATOR(symbol) __asm__(symbol) __attribute__((weak, used, visibility("default")))
 void *kl_duck__new(size_t size) OPERATOR("_Znwm");
 void *kl_duck__new_nothrow(size_t size, const void *tag) OPERATOR("_ZnwmRKSt9nothrow_t");
@@ -31,7 +34,8 @@ void kl_duck__delete_sized(void *p, size_t size) OPERATOR("_ZdlPvm");
 
 static __thread struct kl_duck *planning;
 
-/* The program does not link to libstdc++ itself, but the library is loaded if anything calls the operators. */
+/* Throws std::bad_alloc. The program does not link to libstdc++ itself, but any caller of the operators has already
+ * loaded it. */
 static void throw_bad_alloc(void) {
     void *library = dlopen("libstdc++.so.6", RTLD_LAZY | RTLD_NOLOAD);
     KL_ASSERT(library != NULL);
@@ -40,8 +44,9 @@ static void throw_bad_alloc(void) {
     throw_it();
 }
 
-/* The innermost of these functions on the stack decides whether an allocation may fail. Outside all of them it may not:
- * DuckDB's C interface, its commit and the start of its executor do not survive an exception. */
+/* The innermost of these DuckDB functions on the call stack determines whether an allocation may fail. Outside all of
+ * them it must not fail, because DuckDB's C interface, its commit and the start of its executor are not
+ * exception-safe. */
 static struct phase {
     bool may_fail;
     const char *symbol;
@@ -117,7 +122,7 @@ static bool can_recover(const void *caller) {
     return w.may_fail;
 }
 
-/* Checks whether the planner may continue and take `size` more bytes, and charges the user for them. */
+/* Checks whether the planner may continue and allocate `size` more bytes, and charges the user for them. */
 static enum kl_rc check(struct kl_duck *d, size_t size, struct kl_err *err) {
     struct kl_charge *charge = d->query->charge;
     size_t bytes = (size_t)KL_MAX(d->planner.bytes, 0) + size;

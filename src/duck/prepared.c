@@ -1,14 +1,13 @@
-/* Prepared statements by plan id, least recently used out first; and their parameters.
+/* An LRU cache of prepared statements, keyed by plan id, and the binding of their parameters.
  *
- * A parameter is bound with exactly the type that the engine resolved for it, because anything else
- * makes the engine bind the whole statement again at each execution. A text whose type is open
- * (KL_VAL_UNKNOWN) takes that type here, with our own input rules, as a quoted literal would in
- * PostgreSQL.
+ * A parameter is bound with exactly the type that DuckDB resolved for it, because any other type makes DuckDB bind the
+ * whole statement again at each execution. An untyped string (KL_VAL_UNKNOWN) is cast to that type here with KalamDB's
+ * input rules, like a quoted literal in PostgreSQL.
  *
- * DuckDB 1.4 adds an operator to the plan at each execution and frees them with the statement, 1.7 KB
- * each (duckdb/duckdb#21089). So a statement is prepared again after MOST_RUNS. It also keeps the hash tables and
- * sorts of its last run, megabytes each, within the instance's memory. So statements go when they hold a quarter of
- * that. */
+ * DuckDB 1.4 adds a 1.7 KB operator to the plan at each execution, and frees these only with the statement
+ * (duckdb/duckdb#21089). A statement is therefore prepared again after MAX_RUNS executions. A statement also retains
+ * the hash tables and sorts of its last run, which take megabytes of the instance's memory, so statements are evicted
+ * when together they hold a quarter of it. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -82,18 +81,20 @@ static struct kl_type param_type(duckdb_prepared_statement stmt, size_t number) 
     return type;
 }
 
-/* DuckDB wants parameters numbered without gaps, and a printed statement need not name every value
- * that it comes with: the text gets numbers of its own, in order of appearance. A dollar inside
- * quotes is none; comments there are none in printed text. */
+/* Records the caller's parameter `number`, and returns the number under which DuckDB sees it. */
 static size_t add_param(struct kl_duck_plan *p, size_t *cap, size_t number) {
     KL_GROW(p->params, *cap, p->n_params + 1);
     p->params[p->n_params] = (struct kl_duck_param){.number = number};
     return ++p->n_params;
 }
 
+/* Copies `sql` to `out` with its parameters renumbered in order of appearance. DuckDB requires numbers without gaps,
+ * but a printed statement need not use all its values. Dollar signs inside quotes are ignored, and printed SQL contains
+ * no comments. */
 static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_values, struct kl_buf *out) {
     size_t cap = 0;
-    kl_autofree uint32_t *dense = kl_xcalloc(n_values + 1, sizeof(*dense)); /* by our number; 0: not met yet */
+    /* maps the caller's number to the new one; 0 if not seen yet */
+    kl_autofree uint32_t *dense = kl_xcalloc(n_values + 1, sizeof(*dense));
     char quote = 0;
     for (size_t i = 0; i < sql.len; i++) {
         char c = sql.ptr[i];
@@ -109,7 +110,8 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_value
             digits++;
         }
         if (digits) {
-            size_t at = number <= n_values ? number : 0; /* one without a value is an error when it is bound */
+            /* a parameter without a value causes an error when the values are bound */
+            size_t at = number <= n_values ? number : 0;
             if (dense[at] == 0) {
                 dense[at] = (uint32_t)add_param(p, &cap, number);
             }
@@ -119,6 +121,8 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_value
     kl_buf_putc(out, 0);
 }
 
+/* Prepares the query's SQL in DuckDB under the planner's limits, and records the plan's size and the resolved parameter
+ * types in `p`. */
 static enum kl_rc prepare_text(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *p, struct kl_err *err) {
     struct kl_buf sql;
@@ -186,6 +190,7 @@ enum kl_rc kl_duck__prepare(
     return KL_OK;
 }
 
+/* Binds an embedding to parameter `i` as an array of floats. */
 static duckdb_state bind_embedding(duckdb_prepared_statement stmt, size_t i, const struct kl_val *v) {
     size_t n = v->len / sizeof(float);
     duckdb_value *items = kl_xcalloc(n + 1, sizeof(*items));
@@ -227,6 +232,7 @@ static duckdb_state bind_decimal(
         (duckdb_decimal){.width = width, .scale = v->scale, .value = {.lower = v->dec.lo, .upper = v->dec.hi}});
 }
 
+/* Binds the text form of a value to parameter `i`. */
 static duckdb_state bind_text(duckdb_prepared_statement stmt, size_t i, const struct kl_val *v) {
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);
@@ -235,6 +241,8 @@ static duckdb_state bind_text(duckdb_prepared_statement stmt, size_t i, const st
     return state;
 }
 
+/* Binds a value to parameter `i` according to the value's type. `want` is the type that DuckDB resolved, which
+ * determines the precision of a decimal. */
 static duckdb_state bind_one(duckdb_prepared_statement stmt, size_t i, const struct kl_val *v, struct kl_type want) {
     if (v->null) {
         return kl_dk.bind_null(stmt, i);
@@ -281,6 +289,7 @@ static duckdb_state bind_one(duckdb_prepared_statement stmt, size_t i, const str
     }
 }
 
+/* Returns true if an untyped string can be bound to a parameter of this type without a cast. */
 static bool takes_text(struct kl_type want) {
     return want.id == KL_T_NULL || want.id == KL_T_TEXT || want.id == KL_T_JSON || kl_duck_lacks(want.id);
 }

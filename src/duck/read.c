@@ -1,5 +1,5 @@
-/* DuckDB's vectors into our values. Text and blobs are borrowed from the chunk, everything that has
- * to be made comes from the arena. */
+/* Reads DuckDB vectors into KalamDB values. Strings and blobs are borrowed from the chunk, and converted values are
+ * allocated in the arena. */
 #include "duck/internal.h"
 
 void kl_duck__reader_init(struct kl_duck_reader *r, duckdb_logical_type owned) {
@@ -30,6 +30,7 @@ void kl_duck__column_init(struct kl_duck_column *c, const struct kl_duck_reader 
 
 static __int128 huge(duckdb_hugeint h) { return (__int128)((unsigned __int128)(uint64_t)h.upper << 64 | h.lower); }
 
+/* Reads a decimal, whose storage type depends on its precision. */
 static enum kl_rc read_decimal(const struct kl_duck_column *c, size_t row, struct kl_val *ret) {
     __int128 n;
     switch (c->reader->internal) {
@@ -93,6 +94,7 @@ static enum kl_rc read_interval(duckdb_interval iv, struct kl_arena *arena, stru
     return text_from(arena, &buf, ret, err);
 }
 
+/* Reads an ENUM value as its label, which is copied into the arena. */
 static enum kl_rc read_enum(
     const struct kl_duck_column *c, size_t row, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     uint64_t index;
@@ -137,7 +139,8 @@ static struct kl_slice string_at(const struct kl_duck_column *c, size_t row) {
     return kl_slice(len <= 12 ? s->value.inlined.inlined : s->value.pointer.ptr, len);
 }
 
-/* An array of floats. One with a NULL inside is no embedding: it has no value of ours. */
+/* Reads an array of floats as an embedding. Returns KL_E_TYPE if an element is NULL, which an embedding cannot
+ * represent. */
 static enum kl_rc read_floats(const struct kl_duck_column *c, size_t row, struct kl_val *ret, struct kl_err *err) {
     duckdb_vector child = kl_dk.array_vector_get_child(c->vec);
     size_t dim = c->reader->type.dim;

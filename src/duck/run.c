@@ -1,13 +1,13 @@
-/* One query from prepare to the last row. Results stream: DuckDB is asked for a chunk at a time,
- * and a sink that stops the query stops the scans too. Everything DuckDB holds for the execution,
- * the opened sources included, is gone at return. */
+/* Runs one query from preparation to its last row. Results are streamed one chunk at a time, so a sink that stops the
+ * query also stops the scans. Everything that DuckDB holds for the execution, including the open sources, is released
+ * before kl_duck_run returns. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
 
 #define ROW_ARENA_BYTES ((size_t)64 << 20)
 #define CHECK_ROWS 64
-#define CHECK_BYTES ((size_t)64 << 10) /* of one row */
+#define CHECK_BYTES ((size_t)64 << 10) /* the deadline is checked after every row that is larger than this */
 
 struct run {
     struct kl_duck *d;
@@ -36,7 +36,7 @@ static struct kl_type known_type(const struct kl_duck_query *q, struct kl_slice 
     return count == 1 ? found : KL_TYPE(NULL);
 }
 
-/* Column i of n. */
+/* Describes result column `i` of `n`, combining DuckDB's name and type with what the caller knows about the column. */
 static struct kl_sink_col result_column(
     const struct kl_duck_query *q, const char *name, struct kl_type type, size_t i, size_t n) {
     struct kl_sink_col c = {.name = kl_slice_str(name), .type = type, .flags = q->n_flags == n ? q->flags[i] : 0};
@@ -49,9 +49,10 @@ static struct kl_sink_col result_column(
     } else if (known.id == KL_T_FILE ||
                (kl_type_is_integer(type.id) && known.id != KL_T_NULL &&
                    (kl_type_is_integer(known.id) || (q->columns_only && type.id == KL_T_INT)))) {
-        c.type.pg = kl_pg_type_id(known); /* DuckDB widens integers, and takes a NULL for an INTEGER */
+        c.type.pg = kl_pg_type_id(known); /* DuckDB widens integers, and treats an untyped NULL as INTEGER */
     }
-    if (q->columns_only && q->known_in_order && q->n_known == n) { /* below a LIMIT 0 no name may stand twice */
+    if (q->columns_only && q->known_in_order && q->n_known == n) {
+        /* use the original name, because the LIMIT 0 wrapper makes duplicate names unique */
         c.name = q->known[i].name;
     }
     return c;
@@ -81,6 +82,7 @@ static void run_deinit(struct run *r) {
     kl_dk.destroy_result(&r->result);
 }
 
+/* Converts the rows of a chunk and passes them to the sink, checking the deadline periodically. */
 static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_sink *sink, struct kl_err *err) {
     size_t n = kl_dk.data_chunk_get_size(chunk);
     for (size_t c = 0; c < r->n_cols; c++) {
@@ -98,7 +100,8 @@ static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_s
     return KL_OK;
 }
 
-/* What went wrong, in order of how much it says: our own callbacks, the limits, DuckDB. */
+/* Reports why the query failed, using the most informative source: an error from a callback, then a timeout or
+ * cancellation, and then DuckDB's message. */
 static enum kl_rc explain(struct kl_duck *d, const char *text, struct kl_err *err) {
     d->broken |= kl_duck__error_breaks(text);
     if (d->failure.rc != KL_OK) {
@@ -111,6 +114,7 @@ static enum kl_rc explain(struct kl_duck *d, const char *text, struct kl_err *er
     return kl_duck__error(d, text, err);
 }
 
+/* Fetches all chunks of the result and passes their rows to the sink. */
 static enum kl_rc fetch_all(struct run *r, struct kl_sink *sink, struct kl_err *err) {
     for (;;) {
         duckdb_data_chunk chunk = kl_dk.fetch_chunk(r->result);
@@ -129,8 +133,8 @@ static enum kl_rc fetch_all(struct run *r, struct kl_sink *sink, struct kl_err *
     }
 }
 
-/* An unfinished stream keeps its operators, with all their memory, until the connection's next
- * statement: make it fail now. */
+/* Aborts an unfinished result stream. Its operators would otherwise keep all their memory until the connection's next
+ * statement. */
 static void abandon(struct run *r) {
     kl_dk.interrupt(r->d->con);
     duckdb_data_chunk chunk = kl_dk.fetch_chunk(r->result);
@@ -139,7 +143,7 @@ static void abandon(struct run *r) {
     }
 }
 
-/* Starts a prepared statement. DuckDB plans it again if the values do not have the types that it has assumed. */
+/* Starts a prepared statement. DuckDB plans it again if the values do not have the types that it assumed. */
 static enum kl_rc start_prepared(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret, struct kl_err *err) {
     duckdb_pending_result pending = NULL;
     enum kl_rc rc = KL_OK;
@@ -155,8 +159,8 @@ static enum kl_rc start_prepared(struct kl_duck *d, struct kl_duck_plan *plan, d
     return rc;
 }
 
-/* plan: NULL for a statement that is not kept. Preparing it would plan it twice when it names
- * files; all its rows are there at once. */
+/* Starts the query. `plan` is NULL for a statement that is not cached. Such a statement is executed directly and its
+ * result is materialized, because preparing a statement that names files would plan it twice. */
 static enum kl_rc start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret, struct kl_err *err) {
     if (plan) {
         return start_prepared(d, plan, ret, err);
@@ -165,6 +169,7 @@ static enum kl_rc start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_res
     return kl_dk.query(d->con, sql, ret) == DuckDBSuccess ? KL_OK : explain(d, kl_dk.result_error(ret), err);
 }
 
+/* Executes the statement and streams its columns and rows to the sink. Calls the sink's `end` only on success. */
 static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct kl_sink *sink, struct kl_err *err) {
     struct run r = {.d = d};
     kl_arena_init(&r.arena, ROW_ARENA_BYTES);
@@ -187,6 +192,7 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
     return rc;
 }
 
+/* Passes the result columns of a prepared statement to the sink without executing the statement. */
 static enum kl_rc send_columns(
     duckdb_prepared_statement stmt, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
     size_t n = kl_dk.prepared_statement_column_count(stmt);
@@ -205,8 +211,9 @@ static enum kl_rc send_columns(
     return rc;
 }
 
-/* DuckDB knows no columns of a prepared statement with a parameter of unknown type, or with one in the arguments of a
- * table function. Such a statement runs with its values, under a LIMIT 0 that lets nothing be computed. */
+/* Passes the result columns to the sink without computing any rows. DuckDB cannot describe a prepared statement that
+ * has a parameter of unknown type or a parameter in a table function's arguments. Such a statement is executed with its
+ * values under LIMIT 0. */
 static enum kl_rc describe(struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *plan,
     struct kl_sink *sink, struct kl_err *err) {
     if (kl_dk.prepared_statement_column_type(plan->stmt, 0) != DUCKDB_TYPE_INVALID) {
@@ -217,7 +224,8 @@ static enum kl_rc describe(struct kl_duck *d, const struct kl_duck_query *q, str
     empty.sql = kl_slice_str(sql);
     empty.plan_id = ~q->plan_id;
     kl_autofree struct kl_val *params = kl_xcalloc(q->n_params + 1, sizeof(*params));
-    for (size_t i = 0; i < q->n_params; i++) { /* some functions refuse a NULL while they are planned */
+    for (size_t i = 0; i < q->n_params; i++) {
+        /* replace numeric NULLs with 1, because some functions reject NULL during planning */
         const struct kl_val one = kl_val_i64(1), *v = &q->params[i];
         params[i] = *v;
         if (v->null && kl_type_is_number(v->type)) {
@@ -230,6 +238,8 @@ static enum kl_rc describe(struct kl_duck *d, const struct kl_duck_query *q, str
     return execute(d, plan, sink, err);
 }
 
+/* Prepares and binds the query if it has a plan id, executes or describes it, and records the memory that the run
+ * leaves in the cached plan. */
 static enum kl_rc run_query(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
     KL_TRY(kl_duck__check(d, err));

@@ -1,22 +1,21 @@
-/* kl_scan_0() .. kl_scan_15(): table functions without arguments, so that one prepared plan serves
- * every caller.
+/* Implements kl_scan_0(), kl_scan_1() and so on. These table functions have no arguments, so that one prepared plan
+ * serves every caller.
  *
- * bind tells DuckDB the columns of scan n of the running query; it runs when a statement is
- * prepared and belongs to the plan. init runs at each execution (and at each round of a recursive
- * query): it opens the query's source for exactly the columns that are read. DuckDB may keep a
- * scan's state beyond the query that was stopped early, so the open sources are listed and
- * kl_duck_run closes what is left of them. */
+ * The bind callback runs when a statement is prepared, and declares the columns of scan n; they become part of the
+ * plan. The init callback runs at each execution, and at each iteration of a recursive query. It opens the query's
+ * source for exactly the columns that are read. DuckDB may keep a scan's state after a query has stopped early, so open
+ * sources are tracked in a list, and kl_duck_run closes those that remain. */
 #include "duck/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define CHUNK_BYTES ((size_t)8 << 20) /* of long texts and embeddings: a chunk with more has fewer rows */
+#define CHUNK_BYTES ((size_t)8 << 20) /* a chunk ends early once its long strings and embeddings reach this size */
 
 struct kl_duck_scan_state {
     struct kl_duck *duck;
-    struct kl_duck_scan_state *next_open, **at_open; /* the duck's list while there is a source */
-    struct kl_source *source;                        /* NULL once it has ended */
+    struct kl_duck_scan_state *next_open, **at_open; /* links in the instance's list of open scans */
+    struct kl_source *source;                        /* NULL once the source is closed */
     size_t n_cols;
     struct kl_val *row;
     struct kl_duck_writer *writers;
@@ -49,6 +48,7 @@ static void scan_state_free(void *p) {
     free(s);
 }
 
+/* Implements DuckDB's bind callback, which declares the columns of the scan. */
 static void scan_bind(duckdb_bind_info info) {
     struct kl_duck_slot *slot = kl_dk.bind_get_extra_info(info);
     const struct kl_duck_query *q = slot->duck->query;
@@ -75,6 +75,7 @@ static void init_failed(struct kl_duck *d, duckdb_init_info info, struct kl_err 
     kl_dk.init_set_error(info, err->msg);
 }
 
+/* Implements DuckDB's init callback, which creates the scan state and opens the source for the projected columns. */
 static void scan_init(duckdb_init_info info) {
     struct kl_duck_slot *slot = kl_dk.init_get_extra_info(info);
     struct kl_duck *d = slot->duck;
@@ -98,13 +99,13 @@ static void scan_init(duckdb_init_info info) {
     s->n_cols = n;
     s->row = kl_xcalloc(n + 1, sizeof(*s->row));
     s->writers = kl_xcalloc(n + 1, sizeof(*s->writers));
-    /* From here on DuckDB frees it, on every path. */
+    /* From here on, DuckDB frees the scan state, even if this function fails. */
     kl_dk.init_set_init_data(info, s, scan_state_free);
     kl_dk.init_set_max_threads(info, 1);
     for (size_t i = 0; i < n; i++) {
         uint64_t col = kl_dk.init_get_column_index(info, i);
         if (col >= scan->n_cols) {
-            kl_fail(&err, KL_E_EXEC, "column \"rowid\" does not exist"); /* DuckDB's own pseudo column */
+            kl_fail(&err, KL_E_EXEC, "column \"rowid\" does not exist"); /* rowid is DuckDB's own pseudocolumn */
             init_failed(d, info, &err);
             return;
         }
@@ -124,6 +125,8 @@ static void scan_init(duckdb_init_info info) {
     d->open_scans = s;
 }
 
+/* Fills the chunk row by row, until it has `max` rows, reaches CHUNK_BYTES or the source ends. Sets *ret_n to the
+ * number of rows. */
 static enum kl_rc fill_chunk(struct kl_duck_scan_state *s, size_t max, size_t *ret_n, struct kl_err *err) {
     size_t row = 0, bytes = 0;
     for (; row < max && bytes < CHUNK_BYTES; row++) {
@@ -145,7 +148,8 @@ static enum kl_rc fill_chunk(struct kl_duck_scan_state *s, size_t max, size_t *r
     return KL_OK;
 }
 
-/* The next batch that has rows. KL_E_DECLINED: the source has none to give now. */
+/* Copies the source's next nonempty batch into the chunk. Returns KL_E_DECLINED if the source cannot provide a batch
+ * now, so that rows must be read one by one. */
 static enum kl_rc copy_batch(struct kl_duck_scan_state *s, size_t *ret_n, struct kl_err *err) {
     struct kl_row_batch *b;
     do {
@@ -168,6 +172,7 @@ static enum kl_rc copy_batch(struct kl_duck_scan_state *s, size_t *ret_n, struct
     return KL_OK;
 }
 
+/* Implements DuckDB's scan callback, which produces the next chunk. An empty chunk ends the scan. */
 static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
     struct kl_duck_scan_state *s = kl_dk.function_get_init_data(info);
     size_t n = 0;

@@ -1,13 +1,14 @@
-/* Types both ways. A column's type of ours has one DuckDB type; a result's type of DuckDB's has one
- * of ours, the nearest that holds every value: unsigned and huge integers become DECIMAL, nested
- * values JSON text, intervals PostgreSQL's text. For those that DuckDB does not have see own_types.c. */
+/* Maps types between KalamDB and DuckDB. Each KalamDB column type has one DuckDB type. Each DuckDB result type maps to
+ * the nearest KalamDB type that can hold all its values: large unsigned and 128-bit integers become DECIMAL, nested
+ * values become JSON text, and intervals become text in PostgreSQL's format. custom_types.c handles the types that
+ * DuckDB lacks. */
 #include "duck/internal.h"
 
 static const struct {
     const char *name;
     duckdb_type id;
 } known[KL_T_LIMIT] = {
-    [KL_T_NULL] = {"VARCHAR", DUCKDB_TYPE_INVALID}, /* still open */
+    [KL_T_NULL] = {"VARCHAR", DUCKDB_TYPE_INVALID}, /* the type is not resolved yet */
     [KL_T_BOOLEAN] = {"BOOLEAN", DUCKDB_TYPE_BOOLEAN},
     [KL_T_SMALLINT] = {"SMALLINT", DUCKDB_TYPE_SMALLINT},
     [KL_T_INT] = {"INTEGER", DUCKDB_TYPE_INTEGER},
@@ -37,7 +38,7 @@ duckdb_type kl_duck__type_id(uint8_t id) {
     return known[id].id;
 }
 
-/* Of a type that is ours alone: kl_inet. */
+/* Prefix for the names of types that DuckDB lacks, as in kl_inet. */
 #define OWN_PREFIX "kl_"
 
 void kl_duck_type_name(struct kl_type t, struct kl_buf *out) {
@@ -74,7 +75,8 @@ duckdb_logical_type kl_duck__logical(struct kl_type t) {
     return logical;
 }
 
-/* Texts and bytes by another name: JSON, and types that are ours alone. */
+/* Returns the type that the alias of a VARCHAR or BLOB stands for, which is JSON or a custom type. Returns `plain` if
+ * there is no such alias. */
 static struct kl_type named_type(duckdb_logical_type t, struct kl_type plain) {
     char *alias = kl_dk.logical_type_get_alias(t);
     if (alias && strcmp(alias, "JSON") == 0) {

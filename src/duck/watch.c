@@ -1,11 +1,12 @@
-/* The watch: one thread that interrupts running queries past their deadline or cancelled by their
- * caller.
+/* The watchdog thread, which interrupts queries that have passed their deadline or have been canceled.
  *
- * DuckDB runs in the worker's thread and comes up for air only between chunks, which a cross join
- * need not do for minutes. So the worker lists its query here, the watch looks at the list every 10
- * ms and calls duckdb_interrupt. While no query has run for a while it sleeps on a condition; a
- * worker wakes it only then, so that an ordinary query pays for one uncontended lock twice; before,
- * it gives back memory that the queries have left. The thread lives while at least one kl_duck does. */
+ * DuckDB runs on the worker's thread and returns control only between chunks, which can take minutes for a cross join.
+ * The worker therefore adds its query to a list. The watchdog checks the list every 10 ms and calls duckdb_interrupt
+ * where necessary.
+ *
+ * When no query has run for a while, the watchdog returns unused memory to the operating system and sleeps on a
+ * condition variable. A worker signals it only in that state, so an ordinary query costs just two uncontended lock
+ * operations. The thread runs as long as at least one instance exists. */
 #include "duck/internal.h"
 
 #include <pthread.h>
@@ -15,12 +16,12 @@
 #define WATCH_IDLE_ROUNDS 200
 
 static struct {
-    pthread_mutex_t lifecycle; /* taken before lock; held while the thread starts or stops */
+    pthread_mutex_t lifecycle; /* held while the thread starts or stops; acquired before `lock` */
     pthread_mutex_t lock;
     pthread_cond_t wake;
     pthread_t thread;
-    size_t users;            /* guarded by lifecycle */
-    struct kl_duck *running; /* the rest guarded by lock */
+    size_t users;            /* reference count; protected by `lifecycle` */
+    struct kl_duck *running; /* list of running queries; this and the following fields are protected by `lock` */
     bool stop, sleeping;
     bool clock_ready;
 } watch = {.lifecycle = PTHREAD_MUTEX_INITIALIZER, .lock = PTHREAD_MUTEX_INITIALIZER};
@@ -32,7 +33,7 @@ static void look_at_all(void) {
             continue;
         }
         d->watch_verdict = rc;
-        /* Again at each round: a flag set just before the engine resets it would be lost. */
+        /* Interrupt in every round, because DuckDB may reset the flag just after it was set. */
         kl_dk.interrupt(d->con);
     }
 }
@@ -44,6 +45,7 @@ static void trim(void) {
     pthread_mutex_lock(&watch.lock);
 }
 
+/* Runs the watchdog thread: checks the running queries periodically, and trims memory and sleeps when idle. */
 static void *watch_main(void *arg) {
     kl_thread_name("kl-watch");
     unsigned idle = 0;

@@ -1,4 +1,4 @@
-/* Our values into DuckDB's vectors, cell by cell or from the vectors of a batch. */
+/* Writes KalamDB values into DuckDB vectors, either one cell at a time or from the column vectors of a batch. */
 #include "duck/internal.h"
 
 void kl_duck__writer_init(struct kl_duck_writer *w, struct kl_type t, duckdb_vector vec) {
@@ -19,12 +19,14 @@ static void write_null(struct kl_duck_writer *w, size_t row) {
     }
     w->validity[row / 64] &= ~(UINT64_C(1) << (row % 64));
     if (w->floats) {
-        /* The elements exist all the same and may be looked at. */
+        /* The elements of a NULL array still exist, and DuckDB may read them. */
         memset(w->floats + row * w->type.dim, 0, w->type.dim * sizeof(float));
         w->bytes += w->type.dim * sizeof(float);
     }
 }
 
+/* Writes a decimal with the column's scale, in the storage type for its precision. Returns KL_E_CORRUPT if the value
+ * does not fit. */
 static enum kl_rc write_decimal(struct kl_duck_writer *w, size_t row, const struct kl_val *v) {
     __int128 n = kl_val_dec(v);
     if (v->scale != w->type.scale && kl_dec_rescale(n, v->scale, w->type.scale, &n) != KL_OK) {
@@ -51,11 +53,11 @@ static void write_uuid(struct kl_duck_writer *w, size_t row, const struct kl_val
         hi = hi << 8 | (uint8_t)v->s[i];
         lo = lo << 8 | (uint8_t)v->s[8 + i];
     }
-    /* Stored as a signed number whose order is that of the bytes: the top bit is flipped. */
+    /* DuckDB stores a UUID as a signed integer with the top bit flipped, so that it sorts in byte order. */
     ((duckdb_hugeint *)w->data)[row] = (duckdb_hugeint){.lower = lo, .upper = (int64_t)(hi ^ (UINT64_C(1) << 63))};
 }
 
-/* Up to twelve bytes stand in the vector itself, zero-padded; DuckDB copies longer ones. */
+/* Writes a string or a blob. Up to 12 bytes are stored inline and padded with zeros; DuckDB copies longer values. */
 static void write_string(struct kl_duck_writer *w, size_t row, const struct kl_val *v) {
     duckdb_string_t *to = &((duckdb_string_t *)w->data)[row];
     if (v->len > sizeof(to->value.inlined.inlined)) {
@@ -136,7 +138,7 @@ _Static_assert(sizeof(union kl_bytes_cell) == sizeof(duckdb_string_t) &&
         ((type *)to)[i] = (type)(from)[rows[i]];                                                                       \
     }
 
-/* False: these cells have to be converted one by one. */
+/* Copies the selected rows of a column vector directly. Returns false if the type requires converting each value. */
 static bool copy_cells(void *restrict to, const struct kl_column_vector *v, const uint16_t *rows, size_t n) {
     switch (kl_type_repr(v->type.id)) {
     case KL_REPR_BOOL:
