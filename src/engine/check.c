@@ -1,14 +1,14 @@
-/* Looks at everything that is stored and says what does not fit together. For a data directory that no server has open:
- * nothing changes while it looks, and it changes nothing.
+/* Verifies the consistency of a data directory. No server may have the directory open, so the data does not change
+ * during the check, and the check modifies nothing. It verifies that:
  *
- *   - segments of a partition follow each other, their files are there and are what was written
- *   - every live row is what its primary key and its indexes point at, and they point at nothing else
- *   - files of FILE columns are there and are what was written
+ *   - the segments of a partition are in order, and their files exist and are intact
+ *   - every live row has its primary key and index entries, and there are no other entries
+ *   - the files of FILE columns exist and are intact
  *   - durable streams can be read to their ends (durable/check.c)
- *   - changes follow each other, and have all of their rows
- *   - the next table gets an id that nothing has
- *   - every file of the storage `local` is one of them or a segment's, or waits to be removed, or lies where statements
- *     may write (COPY .. TO STORAGE) */
+ *   - the changes in the history are in order and have all of their rows
+ *   - the next table id is not already in use
+ *   - every file in the storage `local` is an upload or a segment, is scheduled for deletion, or is in a location
+ *     where statements may write (COPY ... TO STORAGE) */
 #include "engine/dml/dml.h"
 #include "engine/durable/internal.h"
 #include "engine/engine.h"
@@ -25,20 +25,22 @@
 #define RECORD_BYTES ((size_t)64 << 20)
 
 struct check {
-    struct kl_engine engine; /* as much of it as reading needs */
+    struct kl_engine engine; /* partially initialized, with only the parts that reads need */
     struct kl_check_report *report;
-    struct kl_map files;  /* of `local` that have a reason */
-    struct kl_map erased; /* users who are being erased */
+    struct kl_map files;  /* paths in the storage `local` that are accounted for */
+    struct kl_map erased; /* users whose erasure is in progress */
     struct kl_table *table;
     const struct kl_scope *scope;
-    bool going;    /* its owner is being erased: rows, keys and files are gone or not */
-    uint64_t rows; /* live ones of the partition */
+    bool going; /* true if the partition's owner is being erased, so any of its rows, keys and files may be missing */
+    uint64_t rows; /* number of live rows found in the current partition */
     struct kl_val *vals;
     struct kl_arena arena;
     struct kl_buf tmp;
 };
 
 static void report_problem(struct check *c, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Counts a problem, and passes the first PROBLEMS_MAX to the report's callback, prefixed with the current table and
+ * user. */
 static void report_problem(struct check *c, const char *fmt, ...) {
     char text[700];
     va_list ap;
@@ -57,8 +59,9 @@ static void report_problem(struct check *c, const char *fmt, ...) {
     c->report->say(c->report->ctx, text);
 }
 
-/* ---- rows and what points at them ---- */
+/* ---- rows, primary keys and indexes ---- */
 
+/* Verifies that the primary key entry of the row in c->vals exists and points to that row. */
 static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
     struct kl_val key[KL_PK_COLS_MAX];
     struct kl_key k;
@@ -98,6 +101,7 @@ static void check_entry(struct check *c, const struct kl_index *ix, int64_t seq,
     kl_pinned_release(&entry);
 }
 
+/* Decodes a live row, and verifies its entries in the primary key and in all ready B-tree indexes. */
 static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct check *c = ctx;
     struct kl_row_view view;
@@ -136,7 +140,8 @@ static uint64_t count_entries(struct check *c, enum kl_cf cf, uint32_t id) {
     return n;
 }
 
-/* Each row has its own entry: more entries than rows lead nowhere. */
+/* Compares the numbers of primary key and index entries with the number of rows. Each row has exactly one entry, so any
+ * additional entries are dangling. */
 static void check_counts(struct check *c) {
     uint64_t keys = c->table->n_pk > 0 ? count_entries(c, KL_CF_PK, c->table->id) : c->rows;
     if (keys != c->rows) {
@@ -161,6 +166,7 @@ static void keep_file(struct check *c, const char *storage_id, const char *path)
     }
 }
 
+/* Verifies that a segment starts after `before`, the last _seq of the previous segment, and that its file is intact. */
 static void check_segment(struct check *c, const struct kl_segment *s, int64_t before, struct kl_err *err) {
     char path[KL__SEGMENT_PATH_BYTES];
     if (s->first_seq <= before) {
@@ -198,6 +204,7 @@ static enum kl_rc check_segments(struct check *c, struct kl_err *err) {
     return rc;
 }
 
+/* Verifies a partition's segments, rows and entry counts. The rows of a user who is being erased are skipped. */
 static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct check *c = ctx;
     const struct kl__partition_at at = {.table = c->table, .scope = scope};
@@ -221,6 +228,7 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
 
 /* ---- files of FILE columns ---- */
 
+/* Computes the XXH3 checksum of a stored file, reading it in chunks. */
 static enum kl_rc sum_up(struct kl_blob *b, const char *path, uint64_t size, uint64_t *ret, struct kl_err *err) {
     XXH3_state_t *state = XXH3_createState();
     struct kl_buf piece = {0};
@@ -239,6 +247,7 @@ static enum kl_rc sum_up(struct kl_blob *b, const char *path, uint64_t size, uin
     return rc;
 }
 
+/* Verifies that an uploaded file has the size and checksum in its record. */
 static void check_upload(
     struct check *c, const struct kl_file *f, const char *storage_id, const char *path, struct kl_err *err) {
     struct kl__open_storage *o;
@@ -257,7 +266,7 @@ static void check_upload(
     kl_err_clear(err);
 }
 
-/* What the files of a partition have together, where that was summed up. */
+/* Compares the total size of a partition's uploaded files with the recorded total, if there is one. */
 static enum kl_rc check_sum(struct check *c, const struct kl_scope *scope, uint64_t bytes, struct kl_err *err) {
     struct kl_key k;
     struct kl_pinned value;
@@ -277,6 +286,7 @@ static enum kl_rc check_sum(struct check *c, const struct kl_scope *scope, uint6
     return KL_OK;
 }
 
+/* Verifies all uploaded files of a partition and their recorded total size. */
 static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct check *c = ctx;
     struct kl_key files;
@@ -293,7 +303,8 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
         if (rc == KL_OK) {
             const char *storage_id = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.storage_id));
             const char *path = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.path));
-            bool known = kl_map_get(&c->files, f.path) != NULL; /* another has the same content */
+            /* an earlier record shares this file, because the content is identical */
+            bool known = kl_map_get(&c->files, f.path) != NULL;
             c->report->files += !known;
             bytes += f.size;
             keep_file(c, storage_id, path);
@@ -309,8 +320,10 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
     return rc;
 }
 
-/* ---- files that nobody names ---- */
+/* ---- unreferenced files ---- */
 
+/* Reports a file in the storage `local` that nothing references, unless it is a manifest or is in a location where
+ * statements may write. */
 static enum kl_rc check_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     struct check *c = ctx;
     const char *name = strrchr(item->path, '/');
@@ -357,7 +370,7 @@ static enum kl_rc check_history(void *ctx, const struct kl_scope *scope, struct 
     return KL_OK;
 }
 
-/* ---- the whole ---- */
+/* ---- the complete check ---- */
 
 static enum kl_rc note_erasure(void *ctx, const struct kl__erasure *x) {
     struct check *c = ctx;
@@ -367,6 +380,7 @@ static enum kl_rc note_erasure(void *ctx, const struct kl__erasure *x) {
     return KL_OK;
 }
 
+/* Verifies the partitions and uploaded files of every USER and SHARED table. */
 static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
     enum kl_rc rc = KL_OK;
@@ -389,7 +403,8 @@ static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
 
 static void report_stream(void *ctx, const char *problem) { report_problem(ctx, "%s", problem); }
 
-/* What a start would store. */
+/* Verifies the table id counter, by testing whether startup would have to correct it. The correction is not
+ * committed. */
 static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     struct kl_batch *batch = kl_batch_new(c->engine.o.store);
     enum kl_rc rc = kl_catalog_begin(c->engine.o.catalog, batch, err);

@@ -1,4 +1,4 @@
-/* Putting the engine together and taking it apart. */
+/* Starts, stops and frees the engine and its components. */
 #include "engine/dml/allowance.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
@@ -33,7 +33,8 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     struct kl_batch *batch = kl_batch_new(s);
     struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
     enum kl_rc rc = kl_catalog_init_store(batch, user_shards, err);
-    bool is_new = kl_batch_count(batch) > 0; /* a single server's store must not look like one that follows */
+    /* only a new store gets a log position; an existing standalone store must not resemble a follower's */
+    bool is_new = kl_batch_count(batch) > 0;
     rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
     rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;
     if (rc == KL_OK && kl_batch_count(batch) > 0) {
@@ -45,6 +46,7 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     return rc;
 }
 
+/* Creates the shards and recovers the highest _seq of each, so that new ids are larger. */
 static enum kl_rc make_shards(struct kl_engine *e, struct kl_err *err) {
     e->n_shards = KL_SHARD_USER0 + e->user_shards;
     e->shards = kl_xcalloc(e->n_shards, sizeof(*e->shards));
@@ -62,7 +64,7 @@ static enum kl_rc make_shards(struct kl_engine *e, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Older versions have stored one that is too low. */
+/* Raises the stored table id counter if it is too low, which older versions could cause. */
 static enum kl_rc mend_counter(struct kl_engine *e, struct kl_err *err) {
     struct kl__shard *s = &e->shards[KL_SHARD_META];
     const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
@@ -76,7 +78,7 @@ static enum kl_rc mend_counter(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-/* What needs the store, from the ground up. */
+/* Starts the components that need the store, in dependency order. */
 static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
     kl__topics_open(e);
@@ -137,7 +139,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     kl_map_init(&e->gc_horizons);
     kl_map_init(&e->looked_at);
     kl_map_init(&e->files_seen);
-    kl_store_try_again(o->store); /* sets aside what the next start may need */
+    kl_store_try_again(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
     kl__housekeeping_start(e);
     enum kl_rc rc = start_parts(e, err);
@@ -154,7 +156,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
 
 void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
-    kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writers, so they go first */
+    kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writer threads, so they stop first */
     kl__repair_stop(e->repair);
     kl_pool_stop(e->background);
     kl_pool_stop(e->log_reader);
@@ -166,7 +168,7 @@ void kl_engine_stop(struct kl_engine *e) {
         kl__asking_stop(e->asking);
         kl__relay_in_stop(e->relay_in);
         kl__relay_drain(e);
-        kl__log_readers_end(e); /* while it reaches the others; what comes later is the next leader's */
+        kl__log_readers_end(e); /* while the other nodes are still reachable; the next leader archives later commits */
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);

@@ -1,7 +1,8 @@
-/* A request's way: which statement is next, and who runs it.
+/* Drives a request: runs its statements in order, and dispatches each one to the component that executes it.
  *
- * Statements run one after the other. What is done in a moment is done here, on the request's loop; everything else
- * goes to the folders below with the run (request/run.h), and comes back through r->go_on, which is next_statement. */
+ * A statement that completes immediately runs here, on the request's event loop. Any other statement is handed to a
+ * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
+ * next_statement. */
 #include "cluster/members.h"
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
@@ -11,7 +12,7 @@
 #include "engine/request/elsewhere.h"
 #include "engine/request/once.h"
 
-/* ---- in the query pool ---- */
+/* ---- steps that run in the query pool ---- */
 
 static void read_in_pool(struct kl__run *r) {
     struct kl__stmt *s = &r->stmts[r->i];
@@ -41,7 +42,7 @@ static void copy_in_pool(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-/* ---- statements that are answered here ---- */
+/* ---- statements that complete on the event loop ---- */
 
 static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
     struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
@@ -56,15 +57,15 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
 }
 
 static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
-    if (kl_slice_eq_str(p->name, "statement_timeout")) { /* other settings have one value */
+    if (kl_slice_eq_str(p->name, "statement_timeout")) { /* every other setting has only one valid value */
         r->timeout_ms = r->e->o.statement_timeout_ms;
-        r->timeout_given = kl_parse_i64(p->text, &r->timeout_ms); /* empty: the default again */
+        r->timeout_given = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
     }
     kl__run_message(r, 0, "SET");
     return KL_OK;
 }
 
-/* False: it is none of them. */
+/* Returns the SQL command that error messages use for a transaction control statement. */
 static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     switch (p->kind) {
@@ -100,7 +101,7 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_DESCRIBE_HISTORY:
         r->rc = kl_sql_describe_history(p->table, r->x->sink, r->err);
         return true;
-    case KL_PLAN_SET_CONSTRAINTS: /* outside of a transaction it ends with itself */
+    case KL_PLAN_SET_CONSTRAINTS: /* has no effect outside a transaction */
         r->rc = KL_OK;
         kl__run_message(r, 0, "SET CONSTRAINTS");
         return true;
@@ -114,8 +115,9 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
 
 /* ---- starting a statement ----
  *
- * True: it is done, with its code in r->rc. False: somebody else owns the run now, nothing of it may be touched here,
- * and r->go_on follows. */
+ * These functions return true if the statement has completed, with its result code in r->rc. They return false if
+ * ownership of the run has passed to another thread or component. The caller must then not touch the run, and r->resume
+ * is called later. */
 
 static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     kl__run_enter(r);
@@ -137,6 +139,7 @@ static bool start_read(struct kl__run *r, const struct kl_bound *b) {
     return start_in_pool(r, read_in_pool);
 }
 
+/* Starts a bound statement by dispatching on its plan's kind. */
 static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     r->e->statements++;
     if (r->retries == 0) {
@@ -211,9 +214,10 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     }
 }
 
-/* ---- one after the other ---- */
+/* ---- running statements in sequence ---- */
 
-/* False: the statement failed, which ends the request; or it is the last of its pieces, whose commit is under way. */
+/* Finishes statement r->i and advances to the next one. Returns false if the caller must stop: either the statement
+ * failed, which ends the request, or it was the last piece of a split statement and their commit has started. */
 static bool end_statement(struct kl__run *r) {
     kl__slow_check(r, &r->stmts[r->i], r->rc);
     if (r->rc != KL_OK) {
@@ -221,7 +225,8 @@ static bool end_statement(struct kl__run *r) {
         return false;
     }
     if (r->message.len > 0) {
-        r->x->sink->message(r->x->sink, 0, r->message); /* may be longer than kl__run_message's */
+        /* sent directly, because it may exceed the length limit of kl__run_message */
+        r->x->sink->message(r->x->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
     if (r->gathering != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
@@ -269,14 +274,16 @@ static void start_binding_ahead(struct kl__run *r) {
     }
 }
 
-/* A request that is one transaction begins that first. */
+/* Starts collecting the results of a statement that runs in pieces or needs its own transaction, and opens that
+ * transaction if none is open. If the whole request is one transaction, that transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->gathering == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit);
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
-/* Several statements, or the steps of one, that happen as a whole. UNDO and SHOW CHANGE are transactions too. */
+/* Starts a transaction for work that must be atomic: all statements of a transactional request, the steps of one
+ * statement, UNDO or SHOW CHANGE. Returns false, without starting anything, in every other case. */
 static bool start_together(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
@@ -301,13 +308,14 @@ static void start_in_open(struct kl__run *r, struct kl__stmt *s) {
     kl__ddl_start(r, s);
 }
 
-/* Statements from r->i on, until one has to wait or the request ends. */
+/* Runs statements from r->i onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
     r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
     while (r->i < r->n) {
         struct kl__stmt *s = &r->stmts[r->i];
-        if (turn_end_ns != 0 && r->started_ns > turn_end_ns) { /* lets the loop serve other requests */
+        if (turn_end_ns != 0 && r->started_ns > turn_end_ns) {
+            /* yield, so that the event loop can serve other requests */
             kl__run_to_loop(r, run_statements);
             return;
         }
@@ -340,7 +348,8 @@ static void run_statements(struct kl__run *r) {
             return;
         }
         r->bound_until = 0;
-        if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) { /* an index went away: bound again above */
+        if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
+            /* an index was dropped; the next iteration binds the statement again */
             r->retries++;
             continue;
         }
@@ -360,7 +369,8 @@ static void run_statements(struct kl__run *r) {
     kl__run_end(r, KL_OK);
 }
 
-/* The statement that was elsewhere is back. */
+/* Continues the request on its event loop after an asynchronous statement has completed. Binds and retries the
+ * statement if its plan was stale. */
 static void next_statement(struct kl__run *r) {
     r->bound_until = 0;
     if (r->bind_until > 0) {
@@ -390,7 +400,8 @@ static void next_statement(struct kl__run *r) {
     }
 }
 
-/* Text follows the request, so it has to be a COPY, whose key is not that of an answer. */
+/* Checks that a request with a streamed body consists of a single COPY. Its idempotency key does not identify a stored
+ * response, so the caller skips that lookup. */
 static enum kl_rc check_fed(struct kl__run *r) {
     return r->n == 1 && r->stmts[0].bound.plan->kind == KL_PLAN_COPY
                ? KL_OK
@@ -410,7 +421,7 @@ static void run_bound(struct kl__run *r) {
     run_statements(r);
 }
 
-/* All are bound, or none will run. */
+/* Continues after the request has been prepared. If preparing any statement failed, no statement runs. */
 static void begin_statements(struct kl__run *r) {
     if (r->x->describe != NULL) {
         kl__describe_start(r);
@@ -444,7 +455,8 @@ static bool prepare_on_loop(struct kl__run *r) {
     return false;
 }
 
-/* The loop caches the plans, so that the same statements need not move to the pool again. */
+/* Continues on the event loop after the query pool has prepared the request. Adds the plans to the loop's cache, so
+ * that the same statements need not move to the pool again. */
 static void prepared_in_pool(struct kl__run *r) {
     size_t n = kl__binds_long(r) ? 0 : r->n;
     for (size_t i = 0; i < n && r->stmts[i].is_bound; i++) {
@@ -473,7 +485,8 @@ static void begin_request(struct kl__run *r) {
     begin_statements(r);
 }
 
-/* Where this server is too far behind, the leader can answer. */
+/* If this node is a follower that is too far behind and a leader is known, the error is KL_E_NOT_LEADER, so that the
+ * leader can serve the request instead. */
 enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err) {
     struct kl_cluster_state s;
     KL_TRY(passed_on ? KL_OK : kl_cluster_check_majority(e->cluster, err));
@@ -486,7 +499,7 @@ enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_er
                : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
 }
 
-/* It has waited for what others had committed. */
+/* Called when the read barrier completes or fails. Checks the caller again and then begins the request. */
 static void begin_fresh(struct kl__run *r) {
     struct kl_exec *x = r->x;
     enum kl_rc rc = r->is_fresh ? KL_OK : kl_engine_not_fresh(r->e, x->passed_on, r->err);
@@ -498,7 +511,7 @@ static void begin_fresh(struct kl__run *r) {
     }
 }
 
-/* What a server says of itself, and of the others as it sees them. */
+/* Returns true for the system tables that describe this node's own state, or its view of the other nodes. */
 static bool is_own(uint32_t relation) {
     static const uint32_t own[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
@@ -511,7 +524,8 @@ static bool is_own(uint32_t relation) {
     return false;
 }
 
-/* Asked when the leader is missing above all: it needs none, and waits for none. */
+/* Returns true if the request is a single SELECT from a status table such as system.cluster. Such a query skips the
+ * read barrier, because it is needed most when the cluster has no leader. */
 static bool asks_how_things_are(struct kl__run *r) {
     struct kl_stmt_text *texts;
     struct kl_slice sql = r->x->n_parts == 1 ? r->x->parts[0].sql : KL_SLICE_NONE;
@@ -531,7 +545,7 @@ static bool asks_how_things_are(struct kl__run *r) {
     return does;
 }
 
-/* Whether this server has all that the request has to see. */
+/* Returns true if this node's data is recent enough to run the request without a read barrier. */
 static bool is_fresh_enough(struct kl_cluster *c, const struct kl_exec *x) {
     struct kl_cluster_state s;
     if (c == NULL || kl_cluster_may_read(c)) {
@@ -541,7 +555,8 @@ static bool is_fresh_enough(struct kl_cluster *c, const struct kl_exec *x) {
         return !x->passed_on && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
     }
     kl_cluster_state(c, &s);
-    return !kl_cluster_is_filling(&s); /* then its store may be one that it has made to throw away */
+    /* the store of a node that awaits a snapshot may be a placeholder that will be discarded */
+    return !kl_cluster_is_filling(&s);
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {

@@ -1,20 +1,21 @@
-/* What another server has committed, applied to this one.
+/* Applies another server's commits to this server.
  *
- * The store takes an entry (log/entry.c) as it is: nothing is parsed or evaluated. Then memory has to learn what the
- * other server's memory knows since its commit:
+ * A log entry (log/entry.c) is written to the store unchanged, without parsing or evaluating any SQL. The in-memory
+ * state is then updated to match the leader's state after that commit:
  *
- *   rows             cached partitions and live queries, as after a commit of this server
- *   primary keys     stamps of cached rows
- *   records          what log/kinds.def says for each kind
- *   segments         clients hear of a flush
- *   ranges           whatever is cached of a user who was erased goes
- *   files            those that segments and uploads name are fetched, in the background
- *   durable streams  their readers are woken
- *   standing queries their definitions, and when timers are due
- *   messages         the ends of topics, and who waits for them
+ *   rows              cached partitions and live queries are updated, as after a local commit
+ *   primary keys      the stamps of cached rows are invalidated
+ *   records           each kind is handled as log/kinds.def specifies
+ *   segments          clients are notified of the flush
+ *   range deletions   all cached data of an erased user is dropped
+ *   files             the files that segments and uploads reference are fetched in the background
+ *   durable streams   waiting readers are woken
+ *   standing queries  definitions and timer deadlines are reloaded
+ *   topic messages    end offsets are advanced, and waiting consumers are woken
  *
- * An entry is read twice: first for the batch and all that is no row, then for the rows, which need the tables that the
- * entry itself may bring. A change needs the row's old version, which the commit removes: it is read before. */
+ * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
+ * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
+ * which the commit removes, so old versions are read before the commit. */
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/archive/archive.h"
@@ -31,34 +32,35 @@
 
 #include <stdlib.h>
 
-#define OLD_ROWS_NS (5 * INT64_C(1000000000)) /* how long storages may take for the archived ones of an entry */
+/* total time allowed per entry for reading old row versions from archived segments */
+#define OLD_ROWS_NS (5 * INT64_C(1000000000))
 
 struct follow {
     struct kl__writer *writer;
     struct kl_engine *engine;
-    struct kl_entry entry;    /* being read */
-    const struct kl_cat *cat; /* with what the entry changes; for the second reading */
+    struct kl_entry entry;    /* the entry that is being read */
+    const struct kl_cat *cat; /* the catalog including this entry's changes; used in the second pass */
     struct kl_batch *batch;
     int64_t last_seq;
-    unsigned format;       /* that the entry gives the cluster; 0: it stays */
-    bool drafting;         /* the catalog has a change under way */
-    bool keys_gone;        /* some that a cache may have, nobody knows which */
-    bool claims_changed;   /* or the quota, of a user whose sessions go on */
-    bool admins_changed;   /* see kl__admins_changed */
-    struct kl_map catalog; /* keys of its records */
-    struct kl_map users;   /* whose sessions have ended */
-    struct kl_map erased;  /* users of whom nothing is left */
-    struct kl_map flushes; /* table u32 | user -> struct kl_flushed */
-    struct kl_map topics;  /* topic u32 be | partition u16 be */
-    struct kl_map streams; /* hashes of the durable ones that have changed */
-    struct kl_map queries; /* keys of the definitions of standing queries */
-    struct kl_map files;   /* records that name one, for repair.c */
-    struct kl_map rows;    /* _seq of a row of this entry -> 1 + place in writer->changes */
-    struct kl_until until; /* for reading old versions from storages; begins with the first */
+    unsigned format;       /* the cluster's new data format, or 0 if the entry does not change it */
+    bool drafting;         /* true while a catalog draft is open */
+    bool keys_gone;        /* true if a range of primary keys was deleted, so any cached row may be stale */
+    bool claims_changed;   /* true if the token claims or quota changed for a user whose sessions remain valid */
+    bool admins_changed;   /* true if the set of usable administrators changed (see kl__admins_changed) */
+    struct kl_map catalog; /* keys of the changed catalog records */
+    struct kl_map users;   /* users whose sessions must end */
+    struct kl_map erased;  /* users whose data this entry erases */
+    struct kl_map flushes; /* flushes to report: table u32 | user -> struct kl_flushed */
+    struct kl_map topics;  /* changed topic partitions, as topic u32 | partition u16, both big-endian */
+    struct kl_map streams; /* hashes of the durable streams that changed */
+    struct kl_map queries; /* keys of the changed standing query definitions */
+    struct kl_map files;   /* records that may reference a file, for repair.c */
+    struct kl_map rows;    /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
+    struct kl_until until; /* deadline for reading archived old versions; set at the first such read */
 };
 typedef enum kl_rc visit_op(struct follow *f, const struct kl_op *op, struct kl_err *err);
 
-/* ---- records: functions of log/kinds.def; op->value.ptr NULL: it was removed ---- */
+/* ---- handlers for the record kinds in log/kinds.def; op->value.ptr is NULL for a deleted record ---- */
 
 static enum kl_rc follow_nothing(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     (void)f;
@@ -73,7 +75,8 @@ static enum kl_rc follow_catalog(struct follow *f, const struct kl_op *op, struc
     return KL_OK;
 }
 
-/* A login changes the record too, and nothing else. */
+/* Compares a user record with its previous version to decide whether sessions must end or be refreshed. A login also
+ * rewrites the record, but requires no action. */
 static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     struct kl_slice id = kl_slice_from(op->key, 1);
     struct kl_user old, now = {0};
@@ -128,7 +131,8 @@ static enum kl_rc follow_erasure(struct follow *f, const struct kl_op *op, struc
     return op->value.ptr != NULL ? kl__erasure_follow(f->engine, op->key, op->value, err) : KL_OK;
 }
 
-/* The entry has nothing else, so the store is before it as it is after it. */
+/* Takes the snapshot for system.digests. This can happen before the commit, because the marker entry changes no
+ * data. */
 static enum kl_rc follow_digest(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     (void)err;
     kl__digest_mark(f->engine, op->key);
@@ -142,7 +146,7 @@ static enum kl_rc follow_format(struct follow *f, const struct kl_op *op, struct
 #define TOPIC_PARTITION_BYTES 6
 
 static void note_topic(struct follow *f, struct kl_slice partition) {
-    if (partition.len >= TOPIC_PARTITION_BYTES) { /* else it is all of a topic that was dropped */
+    if (partition.len >= TOPIC_PARTITION_BYTES) { /* a shorter key covers an entire topic that was dropped */
         kl_map_put(&f->topics, kl_slice(partition.ptr, TOPIC_PARTITION_BYTES), f);
     }
 }
@@ -159,6 +163,7 @@ static visit_op *const records[] = {
 #undef KL_KIND
 };
 
+/* Dispatches a metadata record to the handler for its kind. Fails if this version does not know the kind. */
 static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     uint8_t kind = op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0;
     if (kind >= KL_LEN(records) || records[kind] == NULL) {
@@ -169,6 +174,7 @@ static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct k
 
 /* ---- flushes ---- */
 
+/* Builds the key for f->flushes in `storage`. */
 static struct kl_slice flush_key(uint32_t table, struct kl_slice user, char room[sizeof(uint32_t) + KL_USER_ID_MAX]) {
     memcpy(room, &table, sizeof(table));
     if (user.len > 0) {
@@ -177,7 +183,8 @@ static struct kl_slice flush_key(uint32_t table, struct kl_slice user, char room
     return kl_slice(room, sizeof(table) + user.len);
 }
 
-/* A segment behind the last one comes of a flush, others of a compaction. */
+/* Sets *ret to a description of the flush that created a segment, or to NULL if there is nothing to report. Only a
+ * segment that ends after the partition's watermark comes from a flush; the others come from compaction. */
 static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl_flushed **ret, struct kl_err *err) {
     const struct kl_entry *e = &f->entry;
     struct kl_table *t = kl_cat_table_by_id(f->writer->cat, e->id);
@@ -214,7 +221,7 @@ static enum kl_rc note_segment(struct follow *f, const struct kl_op *op, struct 
     return KL_OK;
 }
 
-/* ---- first reading ---- */
+/* ---- first pass ---- */
 
 static void note_key(struct follow *f, const struct kl_op *op) {
     struct kl_key key;
@@ -226,6 +233,7 @@ static void note_key(struct follow *f, const struct kl_op *op) {
     kl__key_changing(f->writer, kl_key_view(&key));
 }
 
+/* Records a changed durable stream, so that its readers are woken after the commit. */
 static void note_stream(struct follow *f, const struct kl_op *op) {
     if (f->entry.id == KL_STREAMS_ID && kl__durable_is_stream_key(op->key)) {
         uint64_t hash = kl__durable_hash(f->entry.scope.user, kl_slice_from(op->key, 1));
@@ -233,6 +241,7 @@ static void note_stream(struct follow *f, const struct kl_op *op) {
     }
 }
 
+/* Adds an operation to the batch, and records the in-memory updates that it requires. */
 static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
@@ -253,7 +262,8 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         note_key(f, op);
         return KL_OK;
     case KL_CF_ROW:
-        /* A range without a table erases a user. Other ranges remove archived rows, or those of a dropped table. */
+        /* A range deletion without a table id erases a user. Other range deletions remove rows that were archived or
+         * whose table was dropped. */
         if (op->kind == KL_OP_RANGE && f->entry.id == 0) {
             kl_map_put(&f->erased, f->entry.scope.user, f);
         }
@@ -268,19 +278,20 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
     }
 }
 
-/* ---- second reading: rows ---- */
+/* ---- second pass: rows ---- */
 
 static struct kl_slice seq_key(const int64_t *seq) { return kl_slice(seq, sizeof(*seq)); }
 
-/* This server's other entries and reads wait for the entry: a slow storage holds them up once, not for each row. */
+/* Returns true if there is time left to read archived rows. All rows of an entry share one deadline, because later
+ * entries and reads wait for this entry, and a slow storage must not delay them once per row. */
 static bool has_time(struct follow *f) {
     int64_t now_ns = kl_clock_mono_ns();
     f->until.deadline_ns = f->until.deadline_ns != 0 ? f->until.deadline_ns : now_ns + OLD_ROWS_NS;
     return now_ns < f->until.deadline_ns;
 }
 
-/* The version that c replaces: of this entry, of the store, or archived. Empty: it cannot be read, and whoever listens
- * is told so. */
+/* Returns the row version that c replaces, from this entry, the hot store or an archived segment. Returns an empty
+ * slice if it cannot be read, and the listener then receives the change without an old row. */
 static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c) {
     const struct kl__partition partition = {
         .engine = f->engine, .table = c->table, .scope = f->entry.scope, .until = &f->until};
@@ -305,11 +316,14 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
     return found;
 }
 
+/* Returns true if the engine's listener wants the changes of this partition. */
 static bool somebody_listens(const struct follow *f, const struct kl_change *c) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     return l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, c->table->id, c->shard, c->user));
 }
 
+/* Records a written row as a change for the caches and live queries. The old version is read only if the listener needs
+ * it. Ignores all other operations. */
 static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     const struct kl_entry *e = &f->entry;
     struct kl_change c = {.shard = e->shard, .user = e->scope.user, .new_row = op->value};
@@ -322,7 +336,7 @@ static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_e
     if (kl_row_head(op->value, c.seq, &head) != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "the log has a row of table %u that cannot be read", e->id);
     }
-    if (c.table == NULL) { /* a restore that is under way: nobody can name it yet */
+    if (c.table == NULL) { /* the table is still being restored, so no query can refer to it yet */
         return KL_OK;
     }
     c.prev_seq = head.prev_seq;
@@ -337,8 +351,9 @@ static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_e
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- applying an entry ---- */
 
+/* Calls `visit` for each operation of a log entry, and tracks the highest _seq in f->last_seq. */
 static enum kl_rc read_entry(struct follow *f, struct kl_slice bytes, visit_op *visit, struct kl_err *err) {
     struct kl_op op;
     enum kl_rc rc;
@@ -357,13 +372,14 @@ static enum kl_rc read_entry(struct follow *f, struct kl_slice bytes, visit_op *
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Tables that were changed or dropped are told to whoever reads them, as after DDL. */
+/* Publishes the catalog draft, and notifies the readers of altered and dropped tables, as after local DDL. */
 static void publish_catalog(struct follow *f, int64_t seq) {
     struct kl_engine *e = f->engine;
     kl_catalog_publish(e->o.catalog);
     f->drafting = false;
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
-        if (d.was != NULL && d.is != NULL && d.is->type == KL_TABLE_STREAM) { /* rows on their way may not fit it */
+        if (d.was != NULL && d.is != NULL && d.is->type == KL_TABLE_STREAM) {
+            /* STREAM rows that are in transit may not match the new definition */
             kl__relay_again(e);
         }
     }
@@ -419,8 +435,9 @@ static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Who asks for the catalog waits from its announcement to its publication, network threads too. So that there is room
- * for the commit is found out before, by a small one: what was applied last, as it is there already. */
+/* Ensures that the store has disk space before a catalog change is announced. Threads that need the catalog, including
+ * event loops, block from the announcement until publication, so the commit must not wait for space in between. The
+ * test is a small commit that only rewrites the last applied position. */
 static enum kl_rc wait_for_room(const struct follow *f, struct kl_err *err) {
     struct kl_engine *e = f->engine;
     if (kl_store_is_writable(e->o.store)) {
@@ -432,12 +449,14 @@ static enum kl_rc wait_for_room(const struct follow *f, struct kl_err *err) {
     return rc;
 }
 
+/* Commits the entry's batch and advances each shard's _seq. Then publishes any catalog change, and reports flushes and
+ * erasures. */
 static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, struct kl_err *err) {
     const struct kl_commit commit = {KL_SHARD_META, f->batch, f->last_seq};
-    const int64_t seq = f->engine->shards[KL_SHARD_META].last_seq; /* of the entry before */
+    const int64_t seq = f->engine->shards[KL_SHARD_META].last_seq; /* highest _seq as of the previous entry */
     KL_TRY(f->drafting ? wait_for_room(f, err) : KL_OK);
     f->engine->applied = *at;
-    if (f->drafting) { /* rows of the new definitions may come with them */
+    if (f->drafting) { /* announce first, because the commit may contain rows that use the new definitions */
         kl_catalog_announce(f->engine->o.catalog);
     }
     KL_TRY(kl__apply_commits(f->engine, &commit, 1, err));
@@ -452,7 +471,8 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     return KL_OK;
 }
 
-/* The records of the catalog become a draft of it, for the rows that come with them. */
+/* Runs the second pass. First loads the entry's catalog records into a catalog draft, because the entry's rows may
+ * depend on them. */
 static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_err *err) {
     struct kl_catalog *c = f->engine->o.catalog;
     f->cat = f->writer->cat;
@@ -466,6 +486,7 @@ static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_e
     return read_entry(f, bytes, tell_row, err);
 }
 
+/* Reads an entry in both passes, commits it, and then updates the in-memory state that depends on the commit. */
 static enum kl_rc apply_entry(
     struct follow *f, struct kl_slice bytes, const struct kl_position *at, struct kl_err *err) {
     struct kl__writer *w = f->writer;
@@ -506,7 +527,7 @@ enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct 
     return rc;
 }
 
-/* ---- from outside ---- */
+/* ---- entry point for other threads ---- */
 
 struct given {
     struct kl_shard_call call;

@@ -1,20 +1,23 @@
-/* A server that applies what another one has committed. */
+/* Applying another server's commits, and changing between the roles of follower and leader. */
 #ifndef KL_ENGINE_FOLLOW_H
 #define KL_ENGINE_FOLLOW_H
 
 #include "engine/shard/writer.h"
 
-/* Applies an entry of the other's log to the store and to memory. On writer 0, the only one, with nothing pending.
- * After an error the engine is no copy of the other one any more. */
+/* Applies an entry of the leader's log to the store and to the in-memory state. Runs on writer 0, which must be the
+ * only writer thread and have no pending commands. After an error, the engine is no longer a valid replica. */
 enum kl_rc kl__follow(
     struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
 
-/* The server that writes goes on with what an earlier one has left unfinished (lead.c). Waits for the writer. */
+/* Resumes the jobs, cleanups, erasures and index builds that a previous leader or process left unfinished
+ * (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
 enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err);
 
-/* A leader whose first commit was refused, as by full disks, tries it again. On the background thread. */
+/* Retries a new leader's first commit if it was rejected, for example because disks were full. Runs on the background
+ * thread. */
 void kl__retry_lead(struct kl_engine *e);
-/* Tells the cluster how much of its log it can forget, as far as this server goes. On the background thread. */
+/* Reports to the cluster the log position that this node's store has written to disk, so that older log entries can be
+ * discarded. Runs on the background thread. */
 void kl__tell_durable(struct kl_engine *e);
 
 #endif

@@ -1,5 +1,5 @@
-/* What the server does for itself: the kinds of background jobs, and the periodic work. The latter runs on the
- * background thread, one after the other. */
+/* Registers the kinds of background jobs and the periodic maintenance tasks. Periodic tasks run on the background
+ * thread, one at a time. */
 #include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
@@ -25,8 +25,8 @@
 #define TEMPORARY_MS 2000
 #define SWEEP_MS (600 * 1000)
 #define LOGINS_MS 2000
-#define TOPICS_MS (60 * 1000)   /* they grow fast */
-#define STORAGES_MS (60 * 1000) /* whose disk is mounted later */
+#define TOPICS_MS (60 * 1000)   /* topics are swept more often than other data because they grow quickly */
+#define STORAGES_MS (60 * 1000) /* repeated because a storage's disk may be mounted after startup */
 #define INDEXES_MS (30 * 1000)
 #define STANDING_MS 500
 #define GIVE_UP_MS (5 * 1000)
@@ -38,10 +38,11 @@
 #define DIGESTS_MS (10 * 1000)
 #define TELL_MS 1000
 #define STORAGE_HEALTH_MS (5 * 1000)
-#define FIRST_SAMPLE_MS 1000 /* the rest of the server stands by then */
+#define FIRST_SAMPLE_MS 1000 /* long enough for the rest of the server to have started */
 #define SAMPLE_MS (30 * 1000)
 
-/* Every write tells its client that the disk is full; the log says it once. A cluster does so itself. */
+/* Polls the free disk space, and logs when the disk becomes full or has space again. Each rejected write reports the
+ * error to its client, but the log reports it only once. In a cluster, the cluster code logs this instead. */
 static void look_at_disk(struct kl_engine *e) {
     kl_store_try_again(e->o.store);
     kl__spend_reserve(e);
@@ -71,7 +72,8 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
-    kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false); /* before the files that it lets go */
+    /* runs before the file sweep, because expired history releases files */
+    kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__durable_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
@@ -94,7 +96,8 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__timer_add(e, kl__logins_tell, LOGINS_MS, LOGINS_MS, true);
     }
     if (e->o.dba_stats) {
-        kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false); /* writes the sample before */
+        /* starts just after the first metrics sample, which it stores */
+        kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false);
     }
     if (e->o.flush_check_ms > 0) {
         kl__timer_add(e, kl__flush_look, e->o.flush_check_ms, e->o.flush_check_ms, false);

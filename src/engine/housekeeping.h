@@ -1,16 +1,18 @@
-/* What the server does for itself, besides answering. */
+/* The server's background maintenance, which runs independently of requests. */
 #ifndef KL_ENGINE_HOUSEKEEPING_H
 #define KL_ENGINE_HOUSEKEEPING_H
 
 #include "engine/shard/shard.h"
 
-/* Registers every kind of job and the timers of all periodic work. Before the writers run. */
+/* Registers all kinds of jobs and the timers of all periodic tasks. Call it before the writer threads start. */
 void kl__housekeeping_start(struct kl_engine *e);
 
-/* ---- tables of namespace dba (stats_history.c) ---- */
-/* Makes them when the data directory is new. Waits for the metadata writer. */
+/* ---- tables of the dba namespace (dba_tables.c) ---- */
+/* Creates dba.stats and dba.notifications, unless they were already created once in this data directory. Blocks on the
+ * metadata writer. */
 enum kl_rc kl__dba_tables(struct kl_engine *e, struct kl_err *err);
-/* Writes a sample of system.stats into dba.stats, and removes old ones. On the background thread. */
+/* Writes the newest sample of system.stats_history to dba.stats, and deletes expired samples. Runs on the background
+ * thread. */
 void kl__dba_sample(struct kl_engine *e);
 
 #endif

@@ -1,11 +1,13 @@
-/* A server's part in a cluster (cluster/cluster.h): it applies what is committed, and writes while it leads.
+/* Connects the engine to a cluster (cluster/cluster.h). A node applies committed log entries, and accepts writes while
+ * it is the leader.
  *
- * The cluster's thread tells of committed entries and of the lead. Both go to the writer, in order: so whoever begins
- * to lead has applied all that was committed before. What an earlier leader has left unfinished goes on then: jobs,
- * clean-ups, erasures, index builds.
+ * The cluster thread reports committed entries and leadership changes. Both are posted to the writer thread in order,
+ * so a new leader has applied all earlier commits before it accepts writes. It then resumes the work that the previous
+ * leader left unfinished: jobs, cleanups, erasures and index builds.
  *
- * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. A
- * single server's data are in no entry: the others get them by a checkpoint. */
+ * Each node initializes its store with its own records. The first leader replicates its records as the first log entry,
+ * and they replace those of the other nodes. The data of a former standalone server is in no log entry, so the other
+ * nodes receive it by snapshot transfer. */
 #include "cluster/history.h"
 #include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
@@ -35,14 +37,15 @@
 
 #define TARGET "cluster"
 
-/* ---- what only the server that writes does ---- */
+/* ---- work that only the leader or a standalone server does ---- */
 
 enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err) {
     if (e->o.root_password.len > 0) {
         kl_engine_set_root_password(e, e->o.root_password);
     }
     kl__storages_mark(e);
-    /* A restore that goes on writes records of clean-ups for what it loads: they must not be taken up. */
+    /* Read the cleanup records from an earlier snapshot. A resumed restore writes cleanup records for the data that it
+     * loads, and those must not be executed. */
     struct kl_snapshot *before = kl_snapshot_take(e->o.store);
     enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
     rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
@@ -55,7 +58,7 @@ enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- from the cluster's thread to the writer ---- */
+/* ---- events from the cluster thread to the writer thread ---- */
 
 struct news {
     struct kl_task task;
@@ -63,7 +66,7 @@ struct news {
     bool leads;
     uint64_t term;
     size_t n;
-    struct kl_log_entry *entries[]; /* held */
+    struct kl_log_entry *entries[]; /* the event holds a reference to each entry */
 };
 
 static void post_news(struct kl_engine *e, struct news *x, void (*run)(struct kl_task *t)) {
@@ -74,7 +77,8 @@ static void post_news(struct kl_engine *e, struct news *x, void (*run)(struct kl
 
 static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(ctx, err); }
 
-/* A barrier has no bytes, and may come after a later entry that this server has committed itself. */
+/* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A barrier entry
+ * is empty, and may arrive after a later entry that this node committed itself. */
 static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
     struct kl_err err;
     if (e->broken || x->at.index <= e->applied.index) {
@@ -86,7 +90,7 @@ static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
         kl__leave_cluster(e, &err);
         return;
     }
-    e->applied = x->at; /* of one without bytes too */
+    e->applied = x->at; /* empty entries advance the position too */
     kl_cluster_applied(e->cluster, x->at);
 }
 
@@ -107,16 +111,17 @@ static void on_committed(void *ctx, struct kl_log_entry *const *entries, size_t 
     post_news(ctx, x, run_committed);
 }
 
-/* ---- the lead ---- */
+/* ---- leadership ---- */
 
-/* Nothing was ever committed: what this server began with becomes the cluster's. */
+/* Replicates this node's initial records as the cluster's first entry, if nothing has been committed yet. */
 static enum kl_rc found_cluster(struct kl_engine *e, struct kl_err *err) {
     struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
     const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
     struct kl_position stored;
     enum kl_rc rc = kl_commit_log_applied(e->o.store, &stored, err);
     if (rc != KL_OK || stored.index > 0) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* not found: a single server's data */
+        /* no stored position means that the data comes from a standalone server */
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -141,13 +146,17 @@ static void run_lead(struct kl_task *t) {
     free(x);
 }
 
+/* Prepares the engine to accept writes after this node is elected, and schedules the resumption of unfinished work. If
+ * the initial commits fail, the engine keeps rejecting writes until kl__retry_leadership succeeds. Runs on the writer
+ * thread. */
 static void begin_to_lead(struct kl_engine *e) {
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = found_cluster(e, &err);
     rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
     bool is_retry = e->lead_waits;
-    e->lead_waits = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN; /* that one ends the lead */
+    /* no retry after KL_E_COMMIT_UNKNOWN, which ends this node's leadership */
+    e->lead_waits = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
     if (rc != KL_OK) {
         if (!is_retry) {
             kl_log_warn(TARGET, "the cluster's first entry was not written, and is tried again: %s", err.msg);
@@ -187,14 +196,16 @@ void kl__retry_lead(struct kl_engine *e) {
 static void begin_to_follow(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
-    kl_cluster_keep(e->cluster, 0); /* at its next lead, until it has looked at what the logs of backups lack */
-    kl_topics_wake_all(e->topics);  /* consumers that wait ask the next leader */
+    /* if this node is elected again, retain the log until it knows which entries the backup logs still need */
+    kl_cluster_keep(e->cluster, 0);
+    kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
     kl__open_end_all(e);
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
         kl_log_error(TARGET, "system.jobs may be old: %s", err.msg);
     }
 }
 
+/* Handles a role change on the writer thread, after flushing its pending commands. */
 static void run_role(struct kl_task *t) {
     struct news *x = KL_CONTAINER_OF(t, struct news, task);
     struct kl_engine *e = x->engine;
@@ -226,8 +237,9 @@ static enum kl_room look_at_room(void *ctx) {
     return kl_store_is_writable(s) ? KL_ROOM_AMPLE : kl_store_is_full(s) ? KL_ROOM_NONE : KL_ROOM_LOW;
 }
 
-/* The generator of ids never goes back by itself, and has been used with the wrong time. None of a follower's ids is in
- * the log, so it can begin again behind those that are. */
+/* Resets a follower's id generator after the clock was corrected backward. The generator is monotonic, so it would
+ * otherwise stay at the wrong time. The log contains no ids that this follower generated at that time, so it can safely
+ * restart after the highest logged id. */
 static void run_clock(struct kl_task *t) {
     struct news *x = KL_CONTAINER_OF(t, struct news, task);
     struct kl_engine *e = x->engine;
@@ -264,8 +276,8 @@ struct noting {
     struct kl_err *err;
 };
 
-/* The store notes an entry without bytes only with the next one that has some. A checkpoint has to be behind the last
- * change of members. */
+/* Writes the applied log position to the store, on the writer thread. The store normally records the position of an
+ * empty entry only with the next nonempty one, but a checkpoint must include the last membership change. */
 static void note_applied(struct kl_shard_call *call) {
     struct noting *n = KL_CONTAINER_OF(call, struct noting, call);
     struct kl_engine *e = n->engine;
@@ -276,7 +288,8 @@ static void note_applied(struct kl_shard_call *call) {
     kl__wait_done(&n->wait);
 }
 
-/* The writer is left alone where that can be: it may be waiting for the very member that wants the checkpoint. */
+/* Creates a checkpoint of the store for a snapshot transfer. Involves the writer thread only if the stored position is
+ * outdated, because the writer may be waiting for the very node that needs the checkpoint. */
 static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct noting n = {.call = {.shard = KL_SHARD_META, .run = note_applied}, .engine = e, .err = err};
@@ -315,7 +328,8 @@ static void serve_questions(struct kl_engine *e) {
     }
 }
 
-/* On the writer, which hears of nothing before it has the cluster. */
+/* Opens the cluster and registers the handlers for peer requests. Runs on the writer thread, so that thread cannot
+ * process a cluster event before e->cluster is set. */
 static void run_join(struct kl_shard_call *call) {
     static const struct kl_cluster_ops ops = {.committed = on_committed,
         .role = on_role,

@@ -1,14 +1,15 @@
-/* Files that this member lacks (scan/replicas.h).
+/* Fetches the files that this node is missing (scan/replicas.h).
  *
- * The thread has a list of records that name a file: of segments, and of files of FILE columns. Entries of the log add
- * to it as they are applied. A survey of the whole store adds what the log did not bring: after a start, since the
- * store may be a checkpoint's, and every hour. A record leaves the list when its file is here, or when it is gone
- * itself.
+ * The repair thread works through a queue of records that reference a file: segments, and uploads in FILE columns. Log
+ * entries add records to the queue as they are applied. A full scan of the store adds the records that the log did not
+ * supply. It runs every hour, and at startup because the store may come from a snapshot transfer. A record leaves the
+ * queue when its file is present or the record has been deleted.
  *
- * A record is read at a snapshot that is held until its file is in place. The leader removes no file that a snapshot
- * may read, so nothing comes back that was removed.
+ * Each record is read from a snapshot that is held until its file is in place. The leader never deletes a file that a
+ * snapshot can still read, so a deleted file cannot be brought back.
  *
- * The thread also notices members that come back, and has the leader go on with what has waited for them. */
+ * The thread also detects nodes that become reachable again, and prompts the leader to resume the work that was waiting
+ * for them. */
 #include "engine/repair.h"
 
 #include "engine/archive/segment_writer.h"
@@ -21,12 +22,12 @@
 #include <time.h>
 
 #define TARGET "storage"
-#define WANTED_MAX 100000 /* records; the next survey finds the rest */
+#define WANTED_MAX 100000 /* maximum number of queued records; the next full scan finds any others */
 #define AT_ONCE 256
 #define LOOK_MS 250
 #define SURVEY_MS (3600 * 1000)
-#define AGAIN_MS 1000 /* after the first failure; twice as long after each further one */
-#define TRIES_MAX 6   /* that make the pause longer */
+#define AGAIN_MS 1000 /* delay after the first failure, doubled after each further one */
+#define TRIES_MAX 6   /* number of failures after which the delay stops growing */
 #define RECORD_BYTES ((size_t)64 << 20)
 
 struct wanted {
@@ -37,19 +38,19 @@ struct kl__repair {
     struct kl_engine *engine;
     pthread_t thread;
     bool stopped;
-    pthread_mutex_t lock; /* a leaf */
+    pthread_mutex_t lock; /* no other lock is acquired while this one is held */
     pthread_cond_t news;
-    struct kl_map wanted; /* family u8 | key -> struct wanted; guarded by lock */
-    bool overflowed;      /* some did not fit; guarded by lock */
-    bool has_news;        /* guarded by lock */
-    /* the thread's */
+    struct kl_map wanted; /* the queue: column family u8 | key -> struct pending_record; protected by lock */
+    bool overflowed;      /* true if a record was dropped because the queue was full; protected by lock */
+    bool has_news;        /* true if the thread should wake up; protected by lock */
+    /* The remaining fields are used only by the repair thread. */
     struct kl_arena arena;
-    uint64_t present;              /* members, at the last look */
-    int64_t survey_ns, exports_ns; /* when they are due */
+    uint64_t present;              /* bit set of the nodes that were reachable at the last check */
+    int64_t survey_ns, exports_ns; /* monotonic times of the next full scan and the next fetch of exports */
     int64_t warned_ns;
 };
 
-/* ---- the list ---- */
+/* ---- the queue ---- */
 
 static struct kl_slice list_key(enum kl_cf cf, struct kl_slice key, char room[1 + sizeof(struct kl_key)]) {
     room[0] = (char)cf;
@@ -57,7 +58,8 @@ static struct kl_slice list_key(enum kl_cf cf, struct kl_slice key, char room[1 
     return kl_slice(room, 1 + key.len);
 }
 
-/* With the lock. */
+/* Queues a record for an immediate attempt, or resets its retry delay if it is already queued. The caller holds the
+ * lock. */
 static void want_record(struct kl__repair *r, struct kl_slice key) {
     struct wanted *w = kl_map_get(&r->wanted, key);
     if (w != NULL) {
@@ -96,11 +98,12 @@ void kl__repair_want(struct kl__repair *r, const struct kl_map *records) {
 /* ---- records ---- */
 
 struct named {
-    struct kl__stored_file file; /* path NULL: none */
-    bool is_new;                 /* of an upload that is under way */
+    struct kl__stored_file file; /* file.path is NULL if the record references no file */
+    bool is_new;                 /* true for an upload that is still in progress */
 };
 
-/* Texts are in the arena. An entry of an index may have a key like a file's: its value is no record. */
+/* Decodes the file reference in a segment or upload record, with strings allocated from `arena`. The path is NULL if
+ * the value is not such a record, as for an index entry whose key resembles a file key. */
 static struct named read_record(enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_arena *arena) {
     struct kl_slice kept = kl_arena_dup(arena, value);
     struct kl_segment s;
@@ -116,7 +119,8 @@ static struct named read_record(enum kl_cf cf, struct kl_slice key, struct kl_sl
     return (struct named){{storage_id, storage_id != NULL ? path : NULL, f.size, f.checksum}, f.is_new};
 }
 
-/* The manifest is made from the store, so each member writes its own. */
+/* Rewrites the manifest of the partition that `key` belongs to. Manifests are derived from the store, so each node
+ * writes its own. */
 static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_snapshot *snap) {
     struct kl__partition p = {.engine = r->engine, .snap = snap};
     struct kl_slice rest;
@@ -130,6 +134,8 @@ static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_
     }
 }
 
+/* Fetches the file that a record references, if it is missing, and rewrites the manifest for a segment. Succeeds if the
+ * record no longer exists. */
 static enum kl_rc fetch_named(
     struct kl__repair *r, enum kl_cf cf, struct kl_slice key, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_engine *e = r->engine;
@@ -153,7 +159,8 @@ static enum kl_rc fetch_named(
     return KL_OK;
 }
 
-/* A restore commits a record before it puts the file, so the first failures are no news. */
+/* Removes a record from the queue after a successful fetch, or schedules a retry. The first failures are not logged,
+ * because a restore commits a record before it writes the file. */
 static void settle_record(struct kl__repair *r, struct kl_slice key, enum kl_rc rc, const struct kl_err *err) {
     pthread_mutex_lock(&r->lock);
     struct wanted *w = kl_map_get(&r->wanted, key);
@@ -161,7 +168,7 @@ static void settle_record(struct kl__repair *r, struct kl_slice key, enum kl_rc 
     if (rc != KL_OK) {
         w->due_ns = kl__deadline_in((int64_t)AGAIN_MS << w->tries);
         w->tries += w->tries < TRIES_MAX;
-    } else if (w->due_ns != 0) { /* else the log has changed the record meanwhile */
+    } else if (w->due_ns != 0) { /* due_ns is 0 if the record was queued again during the fetch */
         free(kl_map_del(&r->wanted, key));
     }
     r->engine->files_missing = (int64_t)r->wanted.count;
@@ -172,7 +179,7 @@ static void settle_record(struct kl__repair *r, struct kl_slice key, enum kl_rc 
     }
 }
 
-/* False: none was due. */
+/* Processes up to BATCH_RECORDS queued records that are due. Returns false if none was due. */
 static bool fetch_due(struct kl__repair *r) {
     struct kl_store *store = r->engine->o.store;
     const struct kl_map_entry *en;
@@ -205,13 +212,15 @@ static bool fetch_due(struct kl__repair *r) {
     return n > 0;
 }
 
-/* ---- the survey ---- */
+/* ---- the full scan ---- */
 
 struct survey {
     struct kl__repair *repair;
     struct kl_snapshot *snap;
-    struct kl_map strays; /* name of a file in `local` -> its path; until a record is found that has the name */
-    int64_t since_us;     /* older files are not this database's */
+    /* Maps the name of each possibly orphaned file in the storage `local` to its path. A file is removed from the map
+     * when a record references its name. */
+    struct kl_map strays;
+    int64_t since_us; /* creation time of the storage; older files do not belong to this database */
 };
 
 static const char *name_in(const char *path) {
@@ -219,7 +228,8 @@ static const char *name_in(const char *path) {
     return slash != NULL ? slash + 1 : path;
 }
 
-/* Names that a flush and an upload give: both have a record before the file is there. */
+/* Returns true if the path has the form that flushes and uploads use. Both commit a record before they create the
+ * file. */
 static bool is_announced(const char *path) {
     static const char digits[] = "0123456789";
     const char *name = name_in(path), *folder = name > path ? memrchr(path, '/', (size_t)(name - 1 - path)) : NULL;
@@ -241,11 +251,12 @@ static enum kl_rc note_file(void *ctx, const struct kl_blob_item *item, struct k
 
 static void keep_file(void *ctx, const char *storage_id, const char *path) {
     struct survey *s = ctx;
-    (void)storage_id; /* another storage may lie inside `local` */
+    (void)storage_id; /* ignored, because another storage's directory may be inside `local` */
     free(kl_map_del(&s->strays, kl_slice_str(name_in(path))));
 }
 
-/* False: it is no record of a file. */
+/* Marks the file of the iterator's current record as referenced, and queues the record if the file is missing. Returns
+ * false if the value is not a record that references a file. */
 static bool survey_record(struct survey *s, enum kl_cf cf, struct kl_iter *it) {
     struct kl__repair *r = s->repair;
     char room[1 + sizeof(struct kl_key)];
@@ -275,6 +286,7 @@ static enum kl_rc survey_segments(struct survey *s, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
+/* Returns true if the id belongs to a table in the current catalog. */
 static bool is_table(struct kl_engine *e, uint32_t id) {
     struct kl_table *t = kl_catalog_table(e->o.catalog, id);
     bool is = t != NULL;
@@ -282,7 +294,8 @@ static bool is_table(struct kl_engine *e, uint32_t id) {
     return is;
 }
 
-/* files: the beginning of their keys. Entries of an index may look like them, and are left at the first one. */
+/* Scans the upload records whose keys start with the prefix `files`. If `id` is not a table, the keys are index entries
+ * that only resemble file keys, and the scan stops at the first one that does not decode. */
 static enum kl_rc survey_files(
     struct survey *s, struct kl_iter *it, uint32_t id, struct kl_slice files, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
@@ -291,13 +304,14 @@ static enum kl_rc survey_files(
             if (!is_table(s->repair->engine, id)) {
                 break;
             }
-            rc = kl_fail(err, KL_E_CORRUPT, "the record of a file is damaged"); /* its file is no stray */
+            /* the error prevents its file from being deleted as an orphan */
+            rc = kl_fail(err, KL_E_CORRUPT, "the record of a file is damaged");
         }
     }
     return rc;
 }
 
-/* From one table or index of a scope to the next. */
+/* Scans the upload records of all partitions, seeking from each table or index of a scope to the next. */
 static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .snap = s->snap});
@@ -314,7 +328,7 @@ static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
         kl_file_key(&files, &scope, id, -1);
         kl_key_partition(&next, &scope, id + 1);
         rc = survey_files(s, it, id, kl_key_view(&files), err) == KL_OK ? rc : KL_E_CORRUPT;
-        if (kl_iter_valid(it)) { /* else a seek would forget an error */
+        if (kl_iter_valid(it)) { /* seeking an invalid iterator would discard its error */
             kl_iter_seek(it, kl_key_view(&next));
         }
     }
@@ -335,9 +349,10 @@ static void remove_strays(struct survey *s, struct kl_blob *local) {
     }
 }
 
-/* A deposed leader can finish a file after its successor has removed the record. Such a stray is known by its name, in
- * `local` alone: other folders may hold the files of another database too. The files are listed first, then the store
- * catches up: so it has the record of each, unless the leader has removed that. */
+/* Scans the store for missing files, and deletes orphaned files. An orphan arises when a deposed leader finishes a file
+ * after its successor has deleted the record. Orphans are recognized by name, and only in the storage `local`, because
+ * other directories may also hold another database's files. The files are listed before the store catches up, so the
+ * store has a record for each one unless the leader has deleted it. */
 static enum kl_rc survey_store(struct survey *s, struct kl_blob *local, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
     struct kl_err ignored;
@@ -355,6 +370,8 @@ static enum kl_rc survey_store(struct survey *s, struct kl_blob *local, struct k
     return rc;
 }
 
+/* Runs a full scan and schedules the next one. If the scan could not start, for example without a leader, it is retried
+ * shortly. */
 static void run_survey(struct kl__repair *r) {
     struct kl_engine *e = r->engine;
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
@@ -365,7 +382,7 @@ static void run_survey(struct kl__repair *r) {
     struct kl_err err;
     kl_cat_release(cat);
     kl_err_clear(&err);
-    enum kl_rc rc = kl__wait_current(e, &err); /* it costs less than the list */
+    enum kl_rc rc = kl__wait_current(e, &err); /* check for a leader first, which is cheaper than listing the files */
     rc = rc == KL_OK ? kl__archive_open(e, "local", &local, &err) : rc;
     if (rc == KL_OK) {
         rc = survey_store(&s, kl__archive_blob(local), &err);
@@ -386,6 +403,8 @@ static void run_survey(struct kl__repair *r) {
 
 /* ---- the thread ---- */
 
+/* Checks whether a node has become reachable. If so, makes all queued records due, and triggers the fetch of exports
+ * and the deletion of garbage files. */
 static void look_at_members(struct kl__repair *r) {
     struct kl_engine *e = r->engine;
     const struct kl_map_entry *en;
@@ -403,6 +422,8 @@ static void look_at_members(struct kl__repair *r) {
     r->present = p.present;
 }
 
+/* Waits up to POLL_MS for new records. Requests a full scan if the queue had overflowed and is now less than half
+ * full. */
 static void wait_for_news(struct kl__repair *r) {
     struct timespec at;
     clock_gettime(CLOCK_MONOTONIC, &at);
@@ -421,6 +442,7 @@ static void wait_for_news(struct kl__repair *r) {
     pthread_mutex_unlock(&r->lock);
 }
 
+/* The repair thread's main loop, which runs until the engine stops. */
 static void *run_repair(void *arg) {
     struct kl__repair *r = arg;
     struct kl_engine *e = r->engine;

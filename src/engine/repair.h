@@ -1,17 +1,22 @@
-/* A member of a cluster fetches the files that its store names and its folders lack, on a thread of its own. */
+/* File repair: a dedicated thread on each cluster node fetches the files that the node's store references but that are
+ * missing locally. */
 #ifndef KL_ENGINE_REPAIR_H
 #define KL_ENGINE_REPAIR_H
 
 #include "engine/shard/writer.h"
 
-/* Once the engine has its cluster. From now on it answers what other members ask about files, too. */
+/* Starts the repair thread, and registers the handlers for other nodes' requests about files. Call it after e->cluster
+ * is set. */
 struct kl__repair *kl__repair_start(struct kl_engine *e);
-void kl__repair_stop(struct kl__repair *r); /* after e->stopping is set; accepts NULL */
-void kl__repair_free(struct kl__repair *r); /* accepts NULL */
+/* Joins the repair thread. Call it after e->stopping is set. Accepts NULL. */
+void kl__repair_stop(struct kl__repair *r);
+void kl__repair_free(struct kl__repair *r); /* Frees the repair state after the thread has stopped. Accepts NULL. */
 
-/* Adds an operation of another server's entry to `records`, if it may name a file. */
+/* Adds the key of an operation in a replicated log entry to `records`, if the operation writes a record that may
+ * reference a file. */
 void kl__repair_note(struct kl_map *records, const struct kl_entry *entry, const struct kl_op *op);
-/* After the commit of that entry: their files are looked for. Never waits. Accepts NULL for r. */
+/* Queues `records` so that the repair thread fetches any of their files that are missing. Call it after their log entry
+ * is committed. Does not wait for the files. r may be NULL. */
 void kl__repair_want(struct kl__repair *r, const struct kl_map *records);
 
 #endif

@@ -1,13 +1,14 @@
-/* The tables that the server keeps for administrators, in the namespace dba: `notifications`, which clients fill, and
- * `stats`, samples of system.stats_history that stay.
+/* Maintains the administrators' tables in the namespace dba: `notifications`, which clients fill, and `stats`, which
+ * persists samples of system.stats_history.
  *
- * They are made at the first start of a data directory, as any table is, with a record in the same commit that says so
- * (KL_META_MARK | "dba_tables" -> version u8): an administrator who drops one does not find it again at the next start.
+ * They are created as ordinary tables when a data directory is first started. The same commit writes a marker record
+ * (KL_META_MARK | "dba_tables" -> version u8), so a table that an administrator drops is not created again at the next
+ * startup.
  *
- * Sampling (retention.enable_dba_stats): at the start and every 30 seconds the background thread writes the newest
- * sample, a row for each figure, with one INSERT, and removes rows that are older than
- * retention.dba_stats_retention_days. `id` begins with the time, so old rows are a range of the key; much of it goes in
- * steps, for each is one command of a writer. */
+ * If retention.enable_dba_stats is set, the background thread writes the newest sample at startup and every 30 seconds,
+ * as one INSERT with a row per metric. It also deletes rows that are older than retention.dba_stats_retention_days.
+ * `id` starts with the timestamp, so expired rows form a key range. A large range is deleted in steps, because each
+ * DELETE is a single command that occupies a writer thread. */
 #include "engine/ddl/ddl.h"
 #include "engine/housekeeping.h"
 #include "engine/system/system_internal.h"
@@ -17,8 +18,8 @@
 #include <stdlib.h>
 
 #define TARGET "dba"
-#define PRUNE_STEP_MS (10 * 60 * 1000) /* of samples that go at once: 20 of them */
-#define PRUNE_STEPS 50                 /* at most with one sample */
+#define PRUNE_STEP_MS (10 * 60 * 1000) /* time span that one DELETE covers, which is 20 samples */
+#define PRUNE_STEPS 50                 /* maximum number of DELETE statements after each sample */
 #define TIME_DIGITS 13
 
 static const char *const tables[] = {
@@ -49,7 +50,7 @@ static enum kl_rc bind_sql(struct kl_engine *e, const struct kl_session *session
     return rc;
 }
 
-/* ---- making the tables ---- */
+/* ---- creating the tables ---- */
 
 struct creation {
     struct kl_shard_call call;
@@ -66,6 +67,7 @@ static struct kl_slice mark_key(char key[16]) {
     return kl_slice(key, 11);
 }
 
+/* Creates both tables and adds the marker record to the same batch. Runs as a catalog change on the metadata writer. */
 static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
     struct creation *x = c->ctx;
     struct kl_session session = server_session();
@@ -78,7 +80,7 @@ static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
         def.options.deleted_retention_hours = c->engine->o.deleted_retention_hours;
         enum kl_rc rc = kl_cat_create_table(c->engine->o.catalog, &def, kl_clock_wall_us(), &id, err);
         kl_bound_release(&b);
-        if (rc != KL_OK && rc != KL_E_EXISTS) { /* somebody's own table of that name stays theirs */
+        if (rc != KL_OK && rc != KL_E_EXISTS) { /* an existing table with that name is left unchanged */
             return rc;
         }
     }
@@ -122,7 +124,7 @@ enum kl_rc kl__dba_tables(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-/* ---- a write of the server's own ---- */
+/* ---- internal writes ---- */
 
 struct server_write {
     struct kl__write write;
@@ -134,7 +136,7 @@ static void finish_write(struct kl_task *t) {
     kl__wait_done(&KL_CONTAINER_OF(c, struct server_write, write.cmd)->wait);
 }
 
-/* On the background thread, which waits for the commit. */
+/* Runs a DML statement on a SHARED table as root, and waits for its commit. Runs on the background thread. */
 static enum kl_rc run_write(struct kl_engine *e, struct kl_slice sql, struct kl_arena *arena, struct kl_err *err) {
     struct kl_session session = server_session();
     struct kl_bound b;
@@ -159,7 +161,7 @@ static enum kl_rc run_write(struct kl_engine *e, struct kl_slice sql, struct kl_
     return rc;
 }
 
-/* ---- a sample ---- */
+/* ---- writing a sample ---- */
 
 static const char *unit_of(struct kl_slice name) {
     static const struct {
@@ -175,6 +177,7 @@ static const char *unit_of(struct kl_slice name) {
     return NULL;
 }
 
+/* Appends the VALUES tuple for one metric to `sql`, followed by a comma. */
 static void put_row(struct kl_buf *sql, int64_t now_us, uint32_t node, const char *name, double value) {
     const char *unit = unit_of(kl_slice_str(name));
     kl_buf_printf(sql, "('%0*lld-%s', '%u', '%s', ", TIME_DIGITS, (long long)(now_us / 1000), name, node, name);
@@ -182,6 +185,8 @@ static void put_row(struct kl_buf *sql, int64_t now_us, uint32_t node, const cha
     kl_buf_printf(sql, unit != NULL ? ", '%s', NOW())," : ", NULL, NOW()),", unit);
 }
 
+/* Inserts the newest sample into dba.stats, with one row per available metric. Does nothing if no sample has been taken
+ * yet. */
 static enum kl_rc write_sample(
     struct kl_engine *e, struct kl_cat *cat, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table(cat, KL_S("system"), KL_S("stats_history"));
@@ -197,14 +202,15 @@ static enum kl_rc write_sample(
             put_row(&sql, now_us, e->o.facts.node_id, t->cols[i].name, values[i]);
         }
     }
-    sql.len--; /* the last comma */
+    sql.len--; /* remove the trailing comma */
     enum kl_rc rc = sql.failed ? KL_OK : run_write(e, kl_buf_view(&sql), arena, err);
     kl_buf_deinit(&sql);
     return rc;
 }
 
-/* ---- old samples ---- */
+/* ---- deleting expired samples ---- */
 
+/* Deletes expired samples from dba.stats, oldest first, with at most PRUNE_STEPS statements. */
 static enum kl_rc prune_samples(
     struct kl_engine *e, struct kl_table *t, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     int64_t cut = now_us / 1000 - (int64_t)e->o.dba_stats_days * 86400000;
@@ -212,7 +218,8 @@ static enum kl_rc prune_samples(
     struct kl_scan scan = {.table = t, .slots = slots, .n_slots = 1, .arena = arena};
     struct kl_source *src;
     struct kl_val id;
-    int64_t oldest = INT64_MAX; /* when that row was sampled, by its key, if it is one of the server's */
+    /* sample time in the first row's id, in milliseconds; INT64_MAX if the id has no timestamp */
+    int64_t oldest = INT64_MAX;
     KL_TRY(kl_engine_scan(e, &scan, &src, err));
     enum kl_rc rc = src->next(src, &id, err);
     if (rc == KL_OK && !id.null && id.type == KL_T_TEXT && id.len > TIME_DIGITS) {
@@ -230,7 +237,7 @@ static enum kl_rc prune_samples(
     return KL_OK;
 }
 
-/* ---- the task ---- */
+/* ---- the periodic task ---- */
 
 void kl__dba_sample(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
@@ -241,7 +248,7 @@ void kl__dba_sample(struct kl_engine *e) {
     enum kl_rc rc = KL_OK;
     kl_err_clear(&err);
     kl_arena_init(&arena, (size_t)16 << 20);
-    if (t != NULL && t->type == KL_TABLE_SHARED && !e->stopping) { /* who dropped it wants no samples */
+    if (t != NULL && t->type == KL_TABLE_SHARED && !e->stopping) { /* dropping the table disables sampling */
         rc = write_sample(e, cat, now_us, &arena, &err);
         rc = rc == KL_OK ? prune_samples(e, t, now_us, &arena, &err) : rc;
     }
