@@ -1,15 +1,15 @@
-/* The log of a user's calls of agents, in the user's own scope, so that an erasure takes it along.
+/* The per-user log of agent calls. It is stored in the user's own scope, so that an erasure removes it too.
  *
- * Keys, in the dead family: scope | KL_CALLS_ID u32 | then
+ * The keys are in the dead column family. They consist of scope | KL_CALLS_ID u32, followed by one of:
  *
  *   'c' | id i64 be   version u8 (1) | state u8 | s token id | s token name | s tool | s reason | s arguments |
  *                     s error | rows read, rows written, change, dropped: varints          s: varint length, bytes
- *   's'               version u8 (1) | bytes of all calls, id below which none is left: varints
- *   't' | token id    version u8 (1) | start of its hour, rows read, rows written: varints
+ *   's'               version u8 (1) | total bytes of all calls, lower bound of their ids: varints
+ *   't' | token id    version u8 (1) | start of the token's current hour, rows read, rows written: varints
  *
- * A log holds 30 days and LOG_BYTES. When it is full the oldest calls go, and one record in their place says how many.
- * Calls of the last day never go: new ones are refused then. So an agent can neither fill the disk, nor hide a call
- * behind many others. */
+ * A log keeps calls for 30 days, up to LOG_BYTES in total. When it is full, the oldest calls are dropped and replaced
+ * by one record that states their number. Calls from the last 24 hours are never dropped; new calls are rejected
+ * instead. An agent can therefore neither fill the disk nor push a call out of the log by making many others. */
 #include "engine/agents/call_log.h"
 
 #include "engine/agents/calls.h"
@@ -23,7 +23,7 @@
 #define SAFE_MS (KL_US_PER_DAY / 1000)
 #define LOG_BYTES ((uint64_t)16 << 20)
 #define ROW_BYTES 256      /* overhead charged for each call: its key, and its values in system.calls */
-#define EXCERPT_BYTES 8192 /* of the arguments of a call that is rejected as too large */
+#define EXCERPT_BYTES 8192 /* bytes of the arguments that are stored for a call that is rejected as too large */
 #define ERROR_MAX 720
 #define DROP_AT_ONCE 1088
 
@@ -88,16 +88,18 @@ static struct kl_slice call_key(struct kl_key *k, const struct kl_scope *scope, 
     return make_key(k, scope, 'c', kl_slice(&be, sizeof(be)));
 }
 
-/* ---- a user's log, on the writer ---- */
+/* ---- updating a user's log (on the writer thread) ---- */
 
 struct log {
     struct kl_scope scope;
     struct kl_batch *batch;
     struct kl_buf *tmp;
-    uint64_t bytes, first_id; /* first_id: a walk that begins there steps over no deleted keys */
+    /* total size, and a lower bound of the call ids, from which a scan can start without stepping over deleted keys */
+    uint64_t bytes, first_id;
 };
 
-/* A record of numbers. They stay as they are when there is none. */
+/* Reads a record of `n` varints into `numbers`. If the record does not exist, leaves `numbers` unchanged and returns
+ * KL_OK. */
 static enum kl_rc get_numbers(struct log *l, struct kl_slice key, uint64_t *numbers, size_t n, struct kl_err *err) {
     struct kl_reader r;
     enum kl_rc rc = kl_batch_get(l->batch, KL_CF_DEAD, key, l->tmp, err);
@@ -148,16 +150,18 @@ static void put_call(struct log *l, const struct kl__logged_call *c) {
 
 static void uncount_record(struct log *l, size_t len) { l->bytes -= KL_MIN(l->bytes, (uint64_t)len + ROW_BYTES); }
 
-/* The oldest calls, as one step takes them out. */
+/* Parameters and results of one step that removes the oldest calls. */
 struct cut {
-    int64_t before_ms; /* younger ones stay */
-    uint64_t to_bytes; /* and all, once the log has no more than that */
-    /* out */
-    int64_t ids[DROP_AT_ONCE], next_id; /* next_id: of the oldest that stays; 0: none does */
+    int64_t before_ms; /* only calls older than this time are removed */
+    uint64_t to_bytes; /* removal stops when the log has shrunk to this size */
+    /* results */
+    /* ids of the removed calls, and the id of the oldest remaining call, or 0 if none remains */
+    int64_t ids[DROP_AT_ONCE], next_id;
     size_t n;
-    uint64_t dropped; /* of them, calls within their 30 days */
+    uint64_t dropped; /* number of removed calls that were less than 30 days old */
 };
 
+/* Deletes up to DROP_BATCH of the oldest calls, within the limits in `x`, and stores the results in `x`. */
 static enum kl_rc cut_oldest(struct log *l, struct cut *x, struct kl_err *err) {
     struct kl_key prefix, k;
     struct kl__logged_call c;
@@ -184,6 +188,8 @@ static enum kl_rc cut_oldest(struct log *l, struct cut *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Frees space in a full log by dropping the oldest calls and adding a placeholder record for them. Returns KL_E_BUDGET
+ * if the log is still full, because calls from the last 24 hours cannot be dropped. */
 static enum kl_rc make_room(struct log *l, struct kl_err *err) {
     struct cut x = {.before_ms = kl_clock_wall_ms() - SAFE_MS, .to_bytes = LOG_BYTES - LOG_BYTES / 128};
     char text[160];
@@ -206,7 +212,8 @@ static enum kl_rc make_room(struct log *l, struct kl_err *err) {
         (int)(LOG_BYTES >> 20), (long long)KL_MAX(kl_snowflake_ms(x.next_id) - x.before_ms, (int64_t)0) / 60000 + 1);
 }
 
-/* An hour that lies ahead is over too: the clock was set back. */
+/* Reads a token's usage in its current hour, or starts a new hour if that one is over. A start time that is an hour or
+ * more in the future also counts as over, because the clock must have been set back. */
 static enum kl_rc get_usage(struct log *l, struct kl_slice key, struct kl_agent_usage *ret, struct kl_err *err) {
     uint64_t stored[3] = {0};
     int64_t now_us = kl_clock_wall_us();
@@ -217,7 +224,8 @@ static enum kl_rc get_usage(struct log *l, struct kl_slice key, struct kl_agent_
     return KL_OK;
 }
 
-/* Marks the call as refused if its rows exceed the budget. `counted` of them are in the usage already. */
+/* Marks the call as rejected if its reads exceed the token's budget. `counted` is the number of its rows that the usage
+ * already includes. */
 static void check_reads(struct kl__call_note *n, struct kl__logged_call *c, uint64_t counted) {
     uint64_t wanted = c->state == KL__CALL_BEGUN ? 1 : c->rows_read - counted;
     if (n->max_reads == 0 || wanted == 0 || n->usage.reads + wanted <= n->max_reads) {
@@ -314,7 +322,7 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- 30 days later ---- */
+/* ---- removing expired calls ---- */
 
 struct sweep {
     struct kl__awaited awaited;
@@ -323,7 +331,7 @@ struct sweep {
     bool more;
 };
 
-/* The sums of tokens, which may have been dropped since, when their hour is over. */
+/* Deletes the usage records whose hour is over, including those of tokens that have since been dropped. */
 static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
     struct kl_key prefix;
     struct kl_buf keys = {0};

@@ -1,17 +1,17 @@
-/* The way of a call's beginning and end into the log.
+/* Delivers the start and end of an agent call to the call log.
  *
- *   loop ── the user's writer (call_log.c) ───────────────────────────> loop: done
- *             └ another server leads ── a pool, which asks that one ──┘
+ *   event loop -> the user's writer thread (call_log.c) ------------------> event loop: done
+ *                   \-> on a follower: a pool thread calls the leader ---/
  *
- *   question   s user | id, max_reads, ns since the call began: varints | the record of the call
- *   answer     start of the token's hour, rows read, rows written: varints | s refusal */
+ *   request    s user | id, max_reads, nanoseconds since the call began: varints | the record of the call
+ *   response   start of the token's hour, rows read, rows written: varints | s rejection message */
 #include "engine/agents/calls.h"
 
 #include "engine/agents/call_log.h"
 
 #include <stdlib.h>
 
-/* ---- at the leader, for another server ---- */
+/* ---- on the leader: events forwarded by another node ---- */
 
 struct asked {
     struct kl__awaited awaited;
@@ -22,6 +22,8 @@ static enum kl_rc apply_asked(struct kl__cmd *c, struct kl__writer *w, struct kl
     return kl__call_put(&KL_CONTAINER_OF(c, struct asked, awaited.cmd)->note, w, s, &c->err);
 }
 
+/* Handles a call event forwarded by a follower: commits it on the user's writer thread, and responds with the token's
+ * usage and the rejection message, if any. Blocks. */
 static enum kl_rc answer_note(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -47,21 +49,24 @@ static enum kl_rc answer_note(
 
 const struct kl_peer_source kl__call_notes = {.kind = "calls", .answer = answer_note};
 
-/* ---- where the call came in ---- */
+/* ---- on the node that received the call ---- */
 
 struct posted {
-    struct kl__cmd cmd; /* its task and its outcome serve the pool too */
+    struct kl__cmd cmd; /* its task and result fields are also used while the event is forwarded to the leader */
     struct kl__call_note note;
     struct kl_agent_call *call;
 };
 
+/* Copies the event's result to the call, grants or releases the call's write allowance, frees the event, and calls
+ * `done`. Runs on the event loop. */
 static void finish_note(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     struct kl_agent_call *c = p->call;
     bool begins = p->note.call.state == KL__CALL_BEGUN;
     c->err = p->cmd.rc != KL_OK ? p->cmd.err : p->note.refusal;
     c->rc = p->cmd.rc != KL_OK ? p->cmd.rc : p->note.refusal.rc;
-    if (p->cmd.rc != KL_OK && !begins && c->writes) { /* it is done, and must not look as if it were not */
+    if (p->cmd.rc != KL_OK && !begins && c->writes) {
+        /* the write has already happened, so the call must not appear to have failed */
         kl_log_warn("calls", "the end of call %lld was not logged: %s", (long long)c->id, c->err.msg);
         c->rc = KL_OK;
     }
@@ -88,6 +93,8 @@ static void refuse_note(struct posted *p, enum kl_rc rc) {
     return_note(p, kl_fail(&p->cmd.err, rc, "The server is overloaded or stops, and cannot log the call: try again"));
 }
 
+/* Forwards the event to the leader, waits for the response, and posts the result to the event loop. Runs on a pool
+ * thread. */
 static void ask_leader(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     struct kl__call_note *n = &p->note;
@@ -132,6 +139,8 @@ static void finish_posted(struct kl_task *t) {
     }
 }
 
+/* Allocates an event with the given state for the call, ready to be posted to the user's writer thread. finish_event
+ * frees it. */
 static struct posted *new_note(struct kl_engine_loop *l, struct kl_agent_call *c, enum kl__call_state state) {
     const struct kl_agent *agent = c->session->agent;
     struct posted *p = kl_xcalloc(1, sizeof(*p));
@@ -184,7 +193,7 @@ void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c) {
     p->note.call.change = c->change;
     p->note.call.error = c->error;
     enum kl_rc rc = kl__cmd_post(&p->cmd);
-    if (rc == KL_E_OVERLOADED) { /* accepted work: its rows have to be counted */
+    if (rc == KL_E_OVERLOADED) { /* the work has been done, so its rows must be counted even under overload */
         kl__cmd_post_always(&p->cmd);
     } else if (rc != KL_OK) {
         refuse_note(p, rc);

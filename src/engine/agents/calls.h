@@ -1,45 +1,52 @@
-/* Calls of agents. Each is a row of its owner's system.calls, and counts against the budgets of its token.
+/* Logs the calls of agents. Each call is a row in its user's system.calls and counts against the budgets of its token.
  *
- *   kl_engine_call_begin ── the door does the work ── kl_engine_call_end ── the door answers
+ *   kl_engine_call_begin -> the endpoint does the work -> kl_engine_call_end -> the endpoint responds
  *
- * Both ends are commits, at the leader of a cluster. So nothing is done before the log has the call, and no row leaves
- * before it was counted. */
+ * Both functions commit, in a cluster on the leader. No work is therefore done before the call is logged, and no row is
+ * returned before it has been counted. */
 #ifndef KL_ENGINE_AGENTS_CALLS_H
 #define KL_ENGINE_AGENTS_CALLS_H
 
 #include "engine/dml/allowance.h"
 #include "engine/shard/shard.h"
 
-#define KL_CALL_ARGUMENTS_MAX ((size_t)256 << 10) /* bytes that the log stores in full */
+#define KL_CALL_ARGUMENTS_MAX ((size_t)256 << 10) /* maximum size of the arguments that the log stores in full */
 
-/* All that it points to stays until its last `done`. */
+/* One call of an agent. Everything that it points to must stay valid until the last `done` callback. */
 struct kl_agent_call {
-    /* in */
-    struct kl_session *session;              /* of an agent. The beginning sets its `allowance` */
-    struct kl_slice tool, reason, arguments; /* the caller must not run a call above KL_CALL_ARGUMENTS_MAX */
-    bool writes;                             /* the tool may change something; else the call has no allowance */
-    void (*done)(struct kl_agent_call *c);   /* on the loop, never within the function that was called */
+    /* set by the caller */
+    struct kl_session *session; /* the agent's session; kl_engine_call_begin sets its `allowance` */
+    /* the caller must not run a call whose arguments exceed KL_CALL_ARGUMENTS_MAX */
+    struct kl_slice tool, reason, arguments;
+    bool writes; /* true if the tool may change data; only such calls get an allowance */
+    /* completion callback; runs on the event loop, never before the starting function has returned */
+    void (*done)(struct kl_agent_call *c);
     void *ctx;
-    /* in: before the end */
-    uint64_t rows_read;    /* that the answer has */
-    int64_t change;        /* kl_exec.change */
-    struct kl_slice error; /* empty: it has succeeded */
-    /* out: at done */
-    uint64_t reads_left; /* a call that writes keeps its answer within them; UINT64_MAX: any */
+    /* set by the caller before kl_engine_call_end */
+    uint64_t rows_read;    /* number of rows in the response */
+    int64_t change;        /* id of the change that the call has made, from kl_exec.change */
+    struct kl_slice error; /* error message; empty if the call has succeeded */
+    /* results, valid in the `done` callback */
+    /* rows left in the read budget, or UINT64_MAX if unlimited; a call that writes must keep its response within this
+     * limit */
+    uint64_t reads_left;
     enum kl_rc rc;
     struct kl_err err;
-    /* the engine's own */
+    /* private to the engine */
     int64_t id, begun_ns;
     struct kl_allowance allowance;
 };
 
-/* Logs the call as under way. After an error nothing may be done, and no end follows. On the loop, as the others. */
+/* Logs the call as started, and then calls c->done. If c->rc is an error, the caller must neither do the work nor call
+ * kl_engine_call_end. Like the other functions here, it must be called on the event loop. */
 void kl_engine_call_begin(struct kl_engine_loop *l, struct kl_agent_call *c);
-/* Counts rows that no INSERT, UPDATE or DELETE writes, such as messages, before they are written. KL_E_BUDGET. */
+/* Counts rows that are not written by INSERT, UPDATE or DELETE, such as messages, before they are written. Returns
+ * KL_E_BUDGET if they exceed the token's write budget. */
 enum kl_rc kl_engine_call_count(struct kl_agent_call *c, uint64_t rows, struct kl_err *err);
-/* Logs the outcome; also when the client has gone. After an error the client gets that in place of the result. A call
- * that has written is never refused here. A successful read that sends its result in pages calls this again before each
- * further page, with the new total in rows_read. */
+/* Logs the call's outcome, and then calls c->done. It must be called even if the client has disconnected. If c->rc is
+ * an error, the caller sends that error instead of the result. A call that has written data is never rejected here. A
+ * successful read that sends its result in pages calls this function again before each further page, with the new total
+ * in rows_read. */
 void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c);
 
 #endif
