@@ -1,43 +1,52 @@
-/* Rows leave the hot store: flushes, compaction, clean-up of dropped tables, retention of tombstones. */
+/* Moves or removes rows from the hot store: flushes, compaction, cleanup of dropped tables, and tombstone retention. */
 #ifndef KL_ENGINE_ARCHIVE_ARCHIVE_H
 #define KL_ENGINE_ARCHIVE_ARCHIVE_H
 
 #include "engine/jobs/jobs.h"
 
-extern const struct kl__job_kind kl__cleanup_kind; /* removes the rows of a dropped table */
-extern const struct kl__job_kind kl__flush_kind;   /* moves a table's rows to its storage */
-extern const struct kl__job_kind kl__compact_kind; /* merges what is there */
+extern const struct kl__job_kind kl__cleanup_kind; /* job that removes the rows of a dropped table */
+extern const struct kl__job_kind kl__flush_kind;   /* job that archives a table's rows to its storage */
+extern const struct kl__job_kind kl__compact_kind; /* job that merges a table's segments */
 
 /* ---- rows of dropped tables (cleanup.c) ---- */
-/* Puts the order to remove the table's rows into the metadata batch, in the commit that drops it. */
+/* Adds a cleanup record for a table or index to the metadata batch. Call it in the commit that drops the object. */
 void kl__cleanup_record(struct kl_batch *b, uint32_t table);
-void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table); /* withdraws it */
-/* before: a catalog that still knows it, or NULL. */
+void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table); /* Deletes the cleanup record in the batch. */
+/* Queues the cleanup job for a dropped table or index. `before` is a catalog snapshot that still contains the table,
+ * used to describe the job, or NULL. */
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before);
+/* Writes the id of the cleanup job for a table or index to `out`. */
 void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]);
+/* Queues a cleanup job for each cleanup record in the snapshot. */
 enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err);
 
 /* ---- retention of tombstones (retention.c) ---- */
+/* Loads the garbage-collection horizons of all tables from the store. */
 enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err);
-/* A horizon as a record has it, now or from another server. Horizons only rise. */
+/* Applies a horizon record that was loaded from the store or replicated from the leader. Horizons never decrease.
+ * Returns KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+/* Frees the in-memory horizons. */
 void kl__retention_free(struct kl_engine *e);
-/* Removes tombstones that are old enough. On the background thread. */
+/* Removes tombstones whose retention period has passed. Runs on the background thread. */
 void kl__retention_sweep(struct kl_engine *e);
-int64_t kl__gc_horizon(struct kl_engine *e, uint32_t table); /* tombstones at or below it may be gone */
-int64_t kl__gc_swept(struct kl_engine *e, uint32_t table);   /* at or below it their time is over */
-/* Raises the table's garbage-collection horizon to `seq`, with the change in whose batch it is. On the metadata
- * writer. */
+/* Returns the table's garbage-collection horizon. Tombstones at or below this _seq may have been removed. */
+int64_t kl__gc_horizon(struct kl_engine *e, uint32_t table);
+/* Returns the _seq at or below which the table's tombstones have outlived their retention period. */
+int64_t kl__gc_swept(struct kl_engine *e, uint32_t table);
+/* Raises the table's garbage-collection horizon to `seq`, and adds its record to the batch. Must be called on the
+ * metadata writer. */
 void kl__gc_horizon_raise(struct kl_engine *e, struct kl_batch *b, uint32_t table, int64_t seq);
 
 /* ---- automatic flushes (flush_policy.c) ---- */
-/* The table's options as a JSON object, with the policy that holds for it. */
+/* Appends the table's options as a JSON object, including its effective flush policy. */
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out);
-/* Starts a flush of each table that is due. On the background thread. */
+/* Starts a flush job for each table that is due. Runs on the background thread. */
 void kl__flush_look(struct kl_engine *e);
-/* Whether a partition's FLUSH_POLICY says that it should be flushed now. */
+/* Sets *ret to whether the partition is due for a flush under its table's flush policy. */
 enum kl_rc kl__flush_due(
     struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, bool *ret, struct kl_err *err);
+/* Frees the per-table state of the flush checks. */
 void kl__flush_policy_free(struct kl_engine *e);
 
 #endif

@@ -1,11 +1,11 @@
-/* Removing the rows of dropped tables and the entries of dropped indexes, as jobs of kind "cleanup".
+/* Jobs of kind "cleanup", which remove the rows of dropped tables and the entries of dropped indexes.
  *
- * Key: KL_META_CLEANUP u8 | table or index id u32 be.  Value: version u8 (1).  Written in the commit that drops it,
- * removed when its last row or entry is gone, so a crash in between resumes at the next start. Ids are never used
- * twice: rows left behind are invisible, only space.
+ * A cleanup record has the key KL_META_CLEANUP u8 | table or index id u32 be, and the value version u8 (1). It is
+ * written in the commit that drops the object, and deleted after the last row or entry is removed, so the job resumes
+ * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
- * All rows of one user are one range of keys, so the rows of a table are one short range in each user's. The walk goes
- * from scope to scope by seeking: scope | table, then past the scope. */
+ * All rows of a user form one key range, so a table has one short range per user. The scan moves from scope to scope by
+ * seeking, first to scope | table and then past the scope. */
 #include "engine/archive/archive.h"
 #include "engine/dml/dml.h"
 #include "engine/history/history.h"
@@ -16,7 +16,7 @@
 #include <stdlib.h>
 
 #define TARGET "cleanup"
-#define SEGMENTS_BYTES ((size_t)64 << 20) /* of one partition's segment records */
+#define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
 void kl__cleanup_record(struct kl_batch *b, uint32_t table) {
     char key[KL_TABLE_KEY_BYTES];
@@ -35,25 +35,26 @@ static enum kl_rc remove_range(struct removal *r, enum kl_cf cf, const struct kl
     return *r->stop ? KL_E_CANCELLED : kl__remove_partition(r->engine, cf, scope, r->table, err);
 }
 
-/* Keys before rows: while there are rows the walk finds the partition again. */
+/* Removes a partition's primary keys and then its rows. The rows are removed last, because a resumed job finds
+ * partitions by them. */
 static enum kl_rc remove_rows(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     KL_TRY(remove_range(ctx, KL_CF_PK, scope, err));
     return remove_range(ctx, KL_CF_ROW, scope, err);
 }
 
-/* Of an index, or of the files of a table. */
+/* Removes the entries of an index, or the file records of a table, in one scope. */
 static enum kl_rc remove_entries(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct removal *r = ctx;
     KL_TRY(kl__files_forget_all(r->engine, scope, r->table, err));
     return remove_range(ctx, KL_CF_IDX, scope, err);
 }
 
-/* Removes what a restore has staged under the id. */
+/* Removes the data that a restore has staged under the id. */
 static enum kl_rc remove_staged(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     return remove_range(ctx, KL_CF_DEAD, scope, err);
 }
 
-/* Of a table that the catalog no longer knows. */
+/* Lists the segments in a partition of a table that is no longer in the catalog. */
 static enum kl_rc segments_of(struct kl_engine *e, uint32_t table, const struct kl_scope *scope, struct kl_arena *arena,
     struct kl_segment **ret, size_t *ret_n, struct kl_err *err) {
     struct kl_table gone = {.id = table, .qualified = KL_S("that was dropped")};
@@ -74,7 +75,8 @@ static enum kl_rc apply_forget_files(struct kl__cmd *c, struct kl__writer *w, st
     return KL_OK;
 }
 
-/* Files first: while there are segments the walk finds the partition again. */
+/* Marks a partition's segment files as garbage, and removes its keys, delete marks and segment records. The records are
+ * removed last, because a resumed job finds partitions by them. */
 static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct removal *r = ctx;
     struct forget_files f = {.files = {.scope = *scope, .gone = r->table}};
@@ -102,8 +104,9 @@ static enum kl_rc find_record(struct kl_engine *e, uint32_t table, struct kl_err
     return KL_OK;
 }
 
-/* The id is a table's or an index's: no other thing has it. Only the record says that it may go: a restore that was not
- * told how its last commit ended asks for the clean-up of tables that may be in use. */
+/* Removes all data of a table or index; no other object has the same id. The job is skipped unless the cleanup record
+ * exists, because a restore whose last commit had an unknown outcome requests the cleanup of tables that may be in
+ * use. */
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct removal r = {e, kl__job_table(job), kl__job_stop(job)};
     enum kl_rc rc = find_record(e, r.table, err);
@@ -135,7 +138,7 @@ void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]) {
     snprintf(out, KL__JOB_ID_BYTES, "CL-%012x", table);
 }
 
-/* A start knows the number only, and an index goes by its number too. */
+/* The job is described only by its id if the object is an index, or if the job is resumed at startup. */
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before) {
     const struct kl_table *t = before != NULL ? kl_cat_table_by_id(before, table) : NULL;
     char id[KL__JOB_ID_BYTES], parameters[256], key[256] = "";
@@ -153,7 +156,7 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     }
 }
 
-/* Each id whose rows or entries are still to be removed. */
+/* Visits the id of each table or index that has a cleanup record. */
 static enum kl_rc each_record(struct kl_engine *e, struct kl_snapshot *snap,
     enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err), void *ctx, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(e->o.store, KL_META_CLEANUP, snap);
@@ -179,7 +182,7 @@ enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, str
     return each_record(e, snap, resume_cleanup, e, err);
 }
 
-/* ---- files that are still to go ---- */
+/* ---- listing files that are awaiting cleanup ---- */
 
 struct files {
     struct kl_engine *engine;
@@ -204,7 +207,7 @@ static enum kl_rc visit_files(void *ctx, const struct kl_scope *scope, struct kl
     return rc;
 }
 
-/* Those of FILE columns. */
+/* Visits the files of the FILE columns in one partition. */
 static enum kl_rc visit_uploads(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct files *f = ctx;
     struct kl_key files;

@@ -1,13 +1,13 @@
-/* Compaction: neighbouring segments of a partition become one, without the rows that are dead.
+/* Compaction merges adjacent segments of a partition into one, omitting dead rows.
  *
- * After each flush (kl__compact_partition, not thorough) segments merge in tiers: the newest ones as soon as there are
- * FAN_IN of about one size, so a row is rewritten a few times in its life however often the table is flushed. STORAGE
- * COMPACT is thorough: as few segments as their greatest size allows, none with dead rows, and all in the storage that
- * the partition's files belong to now.
+ * After each flush, segments are merged in tiers (kl__compact_partition with `thorough` false). The newest ones are
+ * merged as soon as there are FAN_IN of similar size, so a row is rewritten only a few times however often the table is
+ * flushed. STORAGE COMPACT is thorough: it leaves as few segments as the size limit allows, none with dead rows, and
+ * all in the partition's current storage.
  *
- * The new segment covers exactly what the old ones did, also where rows are gone, so the partition's watermark stays.
- * Tombstones go when their table's retention has forgotten them. Old files stay for as long as a snapshot may read them
- * (garbage.c). */
+ * The new segment covers exactly the _seq range of the old ones, even where rows were removed, so the partition's
+ * watermark does not change. Tombstones are dropped once their retention period has passed. Old files are kept as long
+ * as a snapshot may read them (garbage.c). */
 #include "engine/archive/archive.h"
 #include "engine/archive/segment_writer.h"
 
@@ -15,20 +15,21 @@
 
 #define FAN_IN 8
 #define VALUES_BYTES ((size_t)64 << 20)
-#define MARKS 1024 /* deleted at once */
+#define MARKS 1024 /* number of delete marks removed per commit */
 
 struct merging {
     struct kl__segment_build m;
-    const struct kl_segment *old; /* oldest first */
+    const struct kl_segment *old; /* the segments to merge, oldest first */
     size_t n_old;
-    int64_t swept;        /* tombstones at or below it go */
-    int64_t marks[MARKS]; /* that go next */
+    int64_t swept;        /* tombstones at or below this _seq are dropped */
+    int64_t marks[MARKS]; /* delete marks to remove in the next commit */
     size_t n_marks;
     struct kl__job_rows *progress;
 };
 
 /* ---- rows ---- */
 
+/* A source that omits the tombstones whose retention period has passed. */
 struct kept {
     struct kl_source source;
     struct kl_source *from;
@@ -41,7 +42,7 @@ static enum kl_rc kept_next(struct kl_source *source, struct kl_val *row, struct
     do {
         KL_TRY(k->from->next(k->from, row, err));
         kl__job_rows(k->progress, 1);
-    } while (row[0].i <= k->swept && row[1].b); /* _seq, _deleted */
+    } while (row[0].i <= k->swept && row[1].b); /* columns 0 and 1 are _seq and _deleted */
     return KL_OK;
 }
 
@@ -49,6 +50,7 @@ static void kept_close(struct kl_source *source) { (void)source; }
 
 /* ---- commit ---- */
 
+/* Replaces the records of the old segments with that of the merged one, and marks the old files as garbage. */
 static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, m);
     struct kl_key key;
@@ -57,12 +59,12 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
         kl_key_row(&key, &g->m.scope, g->m.table->id, g->old[i].last_seq);
         kl_batch_del(s->batch, KL_CF_SEG, kl_key_view(&key));
     }
-    kl__segment_build_put(&g->m, s, g->m.covers_to); /* under the last one's key */
+    kl__segment_build_put(&g->m, s, g->m.covers_to); /* reuses the key of the last old segment */
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
         if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_are_neighbours(old, &g->m.segment)) {
-            kl__garbage_put(s, old->storage_id, old->path); /* the manifest beside it is the new segment's, too */
+            kl__garbage_put(s, old->storage_id, old->path); /* keep the manifest, which the new segment shares */
         } else {
             kl__garbage_segments(w, s, &one);
         }
@@ -98,7 +100,7 @@ static enum kl_rc delete_marks(struct merging *g, struct kl_err *err) {
     return rc;
 }
 
-/* Marks that the snapshot shows belong to rows that the new segment does not have. */
+/* Removes the delete marks that the snapshot has in the merged range, because the new segment omits those rows. */
 static enum kl_rc drop_marks(struct merging *g, const struct kl__partition *p, struct kl_err *err) {
     struct kl_key from;
     enum kl_rc rc = KL_OK;
@@ -144,7 +146,7 @@ static enum kl_rc merge_segments(struct merging *g, struct kl_err *err) {
     return rc;
 }
 
-/* ---- which ---- */
+/* ---- choosing segments ---- */
 
 static uint64_t dead_rows(const struct kl__partition *p, const struct kl_segment *s) {
     struct kl_key from;
@@ -159,7 +161,8 @@ static uint64_t dead_rows(const struct kl__partition *p, const struct kl_segment
     return n;
 }
 
-/* The newest segments that are of about one size: each at most twice as large as those after it together. */
+/* Returns the number of newest segments that form a tier: each has at most twice the rows of all newer ones together,
+ * and all fit in one segment. */
 static size_t newest_tier(const struct kl_segment *list, size_t n) {
     uint64_t rows = 0;
     size_t i = n;
@@ -177,8 +180,8 @@ static uint64_t count_rows(const struct kl_segment *list, size_t n) {
     return rows;
 }
 
-/* From `at` on, as many as one segment can take; 0: that one is best left alone. home: the storage that the partition's
- * files belong to now. */
+/* Returns how many segments, starting at `at`, should be rewritten into one. Returns 0 if that would gain nothing.
+ * `home` is the partition's current storage. */
 static size_t next_run(
     const struct kl__partition *p, const char *home, const struct kl_segment *list, size_t n, size_t at) {
     uint64_t rows = list[at].rows;
@@ -200,7 +203,7 @@ enum kl_rc kl__compact_partition(
     size_t n;
     if (kl__segment_build_init(&g.m, like->engine, like->table->id, like->stop) != KL_OK) {
         kl__segment_build_deinit(&g.m);
-        return KL_OK; /* dropped */
+        return KL_OK; /* the table was dropped */
     }
     g.m.scope = like->scope;
     kl_arena_init(&arena, (size_t)64 << 20);
@@ -222,7 +225,7 @@ enum kl_rc kl__compact_partition(
         }
         at += thorough ? KL_MAX(run, (size_t)1) : n;
     }
-    if (rc == KL_OK && rows != NULL) { /* dead ones and segments that stay were not read */
+    if (rc == KL_OK && rows != NULL) { /* also count the dead rows and unmerged segments, which were not read */
         kl__job_rows(rows, done + count_rows(list, n) - rows->done);
     }
     kl_arena_deinit(&arena);
@@ -261,6 +264,7 @@ static enum kl_rc compact_scope(void *ctx, const struct kl_scope *scope, struct 
     return rc;
 }
 
+/* Runs a compaction job, which thoroughly compacts every partition of its table. */
 static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct compaction c = {0};
     enum kl_rc rc = kl__segment_build_init(&c.m, e, kl__job_table(job), kl__job_stop(job));

@@ -1,60 +1,61 @@
-/* Flush: the oldest rows of a partition move from the hot store into a segment.
+/* A flush moves the oldest rows of a partition from the hot store into a segment, in four steps:
  *
- *   begin    on the writer: from now on it marks every version up to _seq X that goes (kl__flush_watermark)
- *   write    a snapshot, read up to X, becomes a Parquet file; the file goes to the partition's storage
- *   commit   on the writer: one record in the seg family. Every reader from then on finds the rows in the segment,
- *            earlier snapshots in the hot store
- *   purge    the hot copies, which nobody reads any more, are deleted
+ *   begin    from now on, the writer adds a delete mark for each version up to _seq X that it removes
+ *            (kl__flush_watermark)
+ *   write    the rows of a snapshot up to X are written to a Parquet file in the partition's storage
+ *   commit   the writer adds one record to the seg column family; later readers find the rows in the segment, and
+ *            earlier snapshots still find them in the hot store
+ *   purge    the hot copies, which are no longer read, are deleted
  *
- * Versions that were replaced or deleted while the file was written are in it, with their marks. A crash before the
- * commit leaves a file that nobody names; one after it leaves hot copies, which the partition's next flush deletes.
- * Marks without a segment do nothing.
+ * Versions that were replaced or deleted while the file was written are included in it, and hidden by their delete
+ * marks. A crash before the commit leaves an unreferenced file. A crash after it leaves hot copies, which the
+ * partition's next flush deletes. Delete marks without a segment have no effect.
  *
- * Each step of a partition ends with a sync. Threads flush several partitions at once, so that one sync of the disk,
- * and one commit of a writer, go for many: thousands of users with some rows each take seconds. */
+ * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
+ * Flushing thousands of users with a few rows each therefore takes only seconds. */
 #include "engine/archive/archive.h"
 #include "engine/archive/segment_writer.h"
 
 #include <stdlib.h>
 
-#define COPIES 256 /* hot rows that are deleted at once */
-#define FEW 4096   /* hot rows that are deleted one by one */
+#define COPIES 256 /* number of hot copies deleted per commit */
+#define FEW 4096   /* fewer hot copies than this are deleted individually, not as a range */
 #define VALUES_BYTES ((size_t)64 << 20)
-#define LISTED_MAX 10000 /* partitions */
-#define THREADS 32       /* most of them wait for the disk */
+#define LISTED_MAX 10000 /* maximum number of partitions listed at a time */
+#define THREADS 32       /* high because the threads mostly wait for the disk */
 
-/* ---- one partition ---- */
+/* ---- state and writer commands ---- */
 
 struct listed {
     struct listed *next;
-    struct kl_scope scope; /* its user is behind the struct */
+    struct kl_scope scope; /* the user name is stored right after this struct */
 };
 
-/* A job, and the threads that share its partitions. */
+/* The state of a flush job, shared by the threads that flush its partitions. */
 struct flushes {
-    struct kl__segment_build m; /* of the job's thread */
+    struct kl__segment_build m; /* used only by the job's own thread */
     struct kl__job *job;
     bool only_due;
     size_t partitions, listed;
     pthread_mutex_t lock;
-    /* guarded by lock while threads run */
+    /* The following fields are protected by lock while the threads run. */
     struct listed *list;
-    size_t done; /* partitions: their rows are not counted, which takes as long as a tenth of the flush */
+    size_t done; /* partitions finished, used for progress because counting rows would add a tenth to the flush time */
     uint64_t rows, files, merged, bytes;
-    enum kl_rc rc; /* of the first partition that failed */
+    enum kl_rc rc; /* result of the first partition that failed */
     struct kl_err err;
 };
 
-/* One thread of the job. */
+/* The state of one thread of a flush job. */
 struct flush {
     struct kl__segment_build m;
     struct flushes *all;
     int64_t watermark, upto;
-    size_t n;           /* rows of the segment */
-    const int64_t *few; /* hot copies that the writer deletes next */
+    size_t n;           /* number of rows in the current segment */
+    const int64_t *few; /* _seq values of the hot copies that the writer deletes next */
     size_t n_few;
-    int64_t first_copy; /* of many, up to the watermark */
-    int64_t first;      /* oldest _seq of the partition; 0: not yet known */
+    int64_t first_copy; /* first _seq of a range deletion, which extends to the watermark */
+    int64_t first;      /* oldest _seq flushed from the partition, or 0 if not yet known */
     uint64_t rows, files, merged, bytes;
 };
 
@@ -83,15 +84,16 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* ---- its rows ---- */
+/* ---- reading the rows ---- */
 
-/* Passes on at most KL__SEGMENT_ROWS. */
+/* A source that returns at most KL__SEGMENT_ROWS rows of another source, and reports progress. */
 struct taken {
     struct kl_source source;
     struct kl_source *from;
     struct flush *flush;
 };
 
+/* Returns the next row and updates the job's progress. Returns KL_E_END once the segment is full. */
 static enum kl_rc taken_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct taken *t = KL_CONTAINER_OF(source, struct taken, source);
     struct flush *f = t->flush;
@@ -100,7 +102,8 @@ static enum kl_rc taken_next(struct kl_source *source, struct kl_val *row, struc
     }
     KL_TRY(t->from->next(t->from, row, err));
     f->n++;
-    /* The rows of a partition are taken to have come evenly. Of many partitions, those that are done say enough. */
+    /* Progress assumes that _seq values are evenly distributed. With several partitions, the number of finished ones is
+     * reported instead. */
     f->first = f->first == 0 ? row[0].i : f->first;
     if (f->all->partitions == 1) {
         kl__job_progress(f->all->job, (double)(row[0].i - f->first) / (double)KL_MAX(f->upto - f->first, (int64_t)1));
@@ -130,8 +133,8 @@ static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key 
     return kl_key_view(room);
 }
 
-/* Deletes some copies in the writer's next batch. The job's own thread runs at low priority, and would hold the store's
- * log while it waits for a processor. */
+/* Deletes a group of hot copies in the writer's next batch. The job's thread does not write them itself, because it has
+ * a low priority and could hold the store's log while waiting for a CPU. */
 static enum kl_rc apply_few(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     struct kl_key key;
@@ -152,9 +155,9 @@ static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, str
     return KL_OK;
 }
 
-/* An iterator goes through a deleted range key by key as long as the range is in one file or memtable with them, and
- * looks at its bound only between keys that are not in it. So the last key is deleted by itself: a walk backward stops
- * there. */
+/* Deletes the hot copies as a range. An iterator steps through a deleted range key by key while the range is in the
+ * same file or memtable as the keys, and checks its bound only between keys outside the range. The last key is
+ * therefore deleted individually, so that a backward scan stops there. */
 static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     struct kl_key first, last;
@@ -164,8 +167,8 @@ static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* All hot rows up to the watermark. Each reader of the partition looks through all of its ranges, so there is one only
- * for many rows: their keys would take longer than all else that a flush does. */
+/* Deletes all hot rows up to the watermark. Every reader of the partition must check all of its range deletions, so one
+ * is used only for many rows, where deleting each key would dominate the flush time. */
 static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
     struct kl__partition p = {.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope};
     int64_t seqs[FEW];
@@ -185,7 +188,7 @@ static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
     return kl__segment_build_step(&f->m, apply_many, err);
 }
 
-/* ---- the whole ---- */
+/* ---- flushing a partition ---- */
 
 static void tell_listener(const struct flush *f) {
     const struct kl_engine_listener *l = &f->m.engine->o.listener;
@@ -196,11 +199,12 @@ static void tell_listener(const struct flush *f) {
     }
 }
 
-/* One segment. KL_E_END: there was no row. */
+/* Flushes one segment of the partition, and then compacts the newest segments. Returns KL_E_END if there were no
+ * rows. */
 static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
     struct kl_err ignored;
     struct kl_arena values;
-    if (f->first == 0) { /* a crash or a failure since the last flush may have left some */
+    if (f->first == 0) { /* a crash or failure in the last flush may have left hot copies */
         KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope},
             &f->watermark, err));
         KL_TRY(delete_copies(f, err));
@@ -224,6 +228,7 @@ static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
     return rc == KL_OK ? kl__compact_partition(&f->m, false, NULL, &f->merged, err) : rc;
 }
 
+/* Flushes all hot rows of a partition, one segment at a time. */
 static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope, struct kl_err *err) {
     enum kl_rc rc;
     f->m.scope = *scope;
@@ -241,7 +246,7 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* ---- many partitions ---- */
+/* ---- flushing many partitions ---- */
 
 static struct listed *take_listed(struct flushes *all) {
     pthread_mutex_lock(&all->lock);
@@ -262,6 +267,8 @@ static void end_partition(struct flushes *all, enum kl_rc rc, const struct kl_er
     pthread_mutex_unlock(&all->lock);
 }
 
+/* Flushes partitions from the shared list until it is empty or one has failed, then adds its totals to the job's. Runs
+ * on each of the job's threads. */
 static void *flush_some(void *arg) {
     struct flushes *all = arg;
     struct flush f = {.all = all};
@@ -294,9 +301,10 @@ static void free_list(struct flushes *all) {
     all->listed = 0;
 }
 
+/* Flushes the listed partitions on up to THREADS threads, and empties the list. Returns the first error. */
 static enum kl_rc flush_listed(struct flushes *all, struct kl_err *err) {
     pthread_t threads[THREADS];
-    size_t n = 1; /* this one */
+    size_t n = 1; /* counts the calling thread */
     while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_some, all) == 0) {
         n++;
     }
@@ -347,7 +355,8 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
     return all->listed == LISTED_MAX ? flush_listed(all, err) : KL_OK;
 }
 
-/* Finding them steps over every row that was moved lately: where they are few, and may be large, that is done once. */
+/* Finds and flushes the table's partitions. Finding them must skip every recently archived row, so the list from the
+ * first pass is used directly unless it exceeds LISTED_MAX. In that case, a second pass flushes them in groups. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
     struct kl_engine *e = all->m.engine;
     enum kl_rc rc = kl__each_in(e, KL_CF_ROW, all->m.table->id, find_partition, all, err);
@@ -360,6 +369,8 @@ static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
     return rc;
 }
 
+/* Runs a flush job, and then reclaims the space in the hot store. Returns KL_E_UNCHANGED if there was nothing to
+ * flush. */
 static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct flushes all = {.job = job, .lock = PTHREAD_MUTEX_INITIALIZER};
     int64_t start_ns = kl_clock_mono_ns();
@@ -377,7 +388,7 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
         (unsigned long long)all.files);
     rc = kl__segment_build_ended(&all.m, rc, err);
     kl__segment_build_deinit(&all.m);
-    if (rc == KL_OK) { /* rows take twice as much there, or more */
+    if (rc == KL_OK) { /* rows take at least twice as much space in the hot store as in a segment */
         rc = kl_store_reclaim(e->o.store, KL_CF_ROW, 2 * all.bytes, err);
     }
     if (all.merged > 0 || rc != KL_OK) {

@@ -1,12 +1,12 @@
-/* Automatic flushes: every flush.check_interval_seconds tables are looked at, and those of which a partition is due get
- * a job. A table without a FLUSH_POLICY has that of the configuration.
+/* Automatic flushes. Every flush.check_interval_seconds, a flush job is started for each table that has a partition
+ * that is due. Tables without a FLUSH_POLICY use the policy from the configuration.
  *
- * `rows:N`      a partition with N hot rows, tombstones among them
- * `interval:S`  a partition whose oldest hot row was written S seconds ago
+ *   rows:N       a partition is due when it has N hot rows, including tombstones
+ *   interval:S   a partition is due when its oldest hot row was written S seconds ago
  *
- * A partition that nothing was written to since the last look is no fuller than it was then, so what costs time is
- * counting in those that changed. Rows can be stored later than others with a higher _seq: a long write's by minutes,
- * any by the time of a commit. So the last look counts as one of a moment before all that was under way. */
+ * Counting rows is expensive, so it is done only for partitions that were written since the last check. A row can be
+ * stored later than rows with a higher _seq: by the duration of a commit, or by minutes for a long write. The time
+ * recorded for a check is therefore moved back to precede the writes that were in progress. */
 #include "engine/archive/archive.h"
 #include "engine/scan/storages.h"
 #include "engine/scan/tiers.h"
@@ -15,9 +15,9 @@
 #include <stdlib.h>
 
 #define TARGET "flush"
-#define COMMIT_MS 10000 /* that a commit may take */
+#define COMMIT_MS 10000 /* assumed maximum duration of a commit */
 
-/* 0: does not matter. */
+/* Flush thresholds. A value of 0 disables that threshold. */
 struct policy {
     uint32_t rows, interval_s;
 };
@@ -25,12 +25,12 @@ struct look {
     struct kl_engine *engine;
     struct kl_table *table;
     struct policy policy;
-    int64_t since; /* _seq of the last look; 0: there was none */
+    int64_t since; /* _seq recorded by the last check, or 0 if there was none */
     int64_t now_ms;
     bool due;
 };
 
-/* The table's own, else that of the configuration. */
+/* Returns the table's flush policy, or the configured default if it has none. */
 static struct policy find_policy(const struct kl_engine *e, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     return !kl_table_is_stored(t)                         ? (struct policy){0}
@@ -82,9 +82,9 @@ enum kl_rc kl__flush_due(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* ---- every table ---- */
+/* ---- checking all tables ---- */
 
-/* When it was last looked at. */
+/* Returns the slot that holds the _seq of the table's last check, creating it if necessary. */
 static int64_t *last_look(struct kl_engine *e, uint32_t table) {
     struct kl_slice key = kl_slice(&table, sizeof(table));
     int64_t *seq = kl_map_get(&e->looked_at, key);
@@ -105,7 +105,7 @@ static enum kl_rc consider_table(struct kl_engine *e, struct kl_table *t, struct
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    *since = l.due ? 0 : stored; /* the flush may fail: then all are counted again */
+    *since = l.due ? 0 : stored; /* if the flush fails, all partitions must be counted again */
     rc = l.due ? kl__table_job(e, "flush", t, KL__FLUSH_DUE, id, err) : KL_OK;
     return rc == KL_E_EXISTS ? KL_OK : rc;
 }

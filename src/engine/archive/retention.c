@@ -1,13 +1,15 @@
-/* Removes tombstones whose table's retention is over, on the background thread.
+/* Removes tombstones whose retention period has passed. Runs on the background thread.
  *
- * Each table has a garbage-collection horizon: a _seq at or below which tombstones may be gone. It is durable, and so
- * is the _seq up to which a sweep has looked for them:
- * key KL_META_GC_HORIZON u8 | table id u32 be, value version u8 (2) | horizon i64 le | swept i64 le.
- * Version 1 has one number for both.
+ * Each table has a garbage-collection horizon: a _seq at or below which tombstones may have been removed. It is stored
+ * together with the _seq up to which the table has been swept:
  *
- * A sweep raises both to "now minus retention", commits that, and only then removes the tombstones above those that the
- * last one has removed. So a subscriber that resumes from below the horizon always gets a full snapshot, whatever the
- * clock did. A restored table's horizon is the moment of its restore, though its tombstones stay for their time. */
+ *   key     KL_META_GC_HORIZON u8 | table id u32 be
+ *   value   version u8 (2) | horizon i64 le | swept i64 le       version 1 has one number for both
+ *
+ * A sweep raises both values to the current time minus the retention period, and commits them. Only then does it remove
+ * the tombstones above the previous sweep's position. A subscriber that resumes from below the horizon therefore always
+ * gets a full snapshot, even if the clock has changed. The horizon of a restored table is the time of the restore,
+ * although its tombstones are kept for their full retention period. */
 #include "engine/archive/archive.h"
 #include "engine/scan/scan.h"
 
@@ -20,7 +22,7 @@
 struct horizon {
     int64_t seq, swept; /* swept <= seq */
 };
-/* Stores a horizon, or removes tombstones; the background thread waits for the commit. */
+/* A command that stores a horizon or removes tombstones. The background thread waits for its commit. */
 struct step {
     struct kl__awaited wait;
     struct kl_slice put_key, put_value;
@@ -107,7 +109,7 @@ void kl__retention_free(struct kl_engine *e) {
     kl_map_deinit(&e->gc_horizons);
 }
 
-/* ---- steps through the writers ---- */
+/* ---- commands for the writer threads ---- */
 
 static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct step *st = KL_CONTAINER_OF(c, struct step, wait.cmd);
@@ -134,6 +136,7 @@ struct table_sweep {
     int64_t after, upto;
 };
 
+/* Removes a partition's tombstones with after < _seq <= upto, in commands of up to KEYS_PER_COMMAND keys. */
 static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct table_sweep *t = ctx;
     struct kl_key part, start;

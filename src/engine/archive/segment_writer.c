@@ -1,4 +1,4 @@
-/* What flush and compaction have in common: see segment_writer.h. */
+/* Segment building, shared by flush and compaction. See segment_writer.h. */
 #include "engine/archive/segment_writer.h"
 #include "engine/scan/replicas.h"
 
@@ -72,14 +72,15 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
     return KL_OK;
 }
 
-/* ---- the file's place ---- */
+/* ---- storing and committing the file ---- */
 
 enum kl_rc kl__segment_build_may_commit(
     const struct kl__segment_build *m, const struct kl__writer *w, struct kl_err *err) {
     if (kl_cat_table_by_id(w->cat, m->table->id) == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "table %s was dropped meanwhile", m->table->qualified.ptr);
     }
-    if (m->segment.path != NULL && m->first_id != m->engine->first_id) { /* another leader may have removed the file */
+    if (m->segment.path != NULL && m->first_id != m->engine->first_id) {
+        /* another leader may have removed the file as garbage */
         return kl_fail(err, KL_E_IO, "the lead of the cluster has moved meanwhile");
     }
     bool known = m->segment.path == NULL || kl_cat_storage(w->cat, kl_slice_str(m->segment.storage_id)) != NULL;
@@ -93,12 +94,13 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
     if (m->segment.path != NULL) {
         kl__garbage_drop(s, m->segment.storage_id, m->segment.path);
-        kl__manifest_beside(m->segment.path, manifest); /* a dropped table of the same name may have left it */
+        /* a dropped table with the same name may have marked this manifest as garbage */
+        kl__manifest_beside(m->segment.path, manifest);
         kl__garbage_drop(s, m->segment.storage_id, manifest);
     }
 }
 
-/* Should we not come to the commit, the file goes. */
+/* Marks the file as garbage in advance, so that it is removed if the segment is never committed. */
 static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
     m->first_id = w->engine->first_id;
@@ -106,7 +108,8 @@ static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct
     return KL_OK;
 }
 
-/* What fails from here on leaves a file that garbage.c removes, unless it is named after all. */
+/* Announces the file, moves it to the storage, replicates it and commits the segment. After a failure, garbage.c
+ * removes the file unless the commit succeeded after all. */
 static enum kl_rc put_and_name(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
     KL_TRY(kl_fault_check("segment.announce", err));
@@ -121,11 +124,12 @@ static enum kl_rc put_and_name(
     return kl__segment_build_step(m, m->commit, err);
 }
 
+/* Chooses the segment's file name, and then stores and commits the file while holding a claim on its path. */
 static enum kl_rc commit_file(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *folder, const char *file, struct kl_err *err) {
-    /* A file name is never used twice, since the old file may still be read or be about to be removed; a dropped
-     * table of the same name had its files here too. So numbers follow the clock; in a cluster they are ids,
-     * which name their server, since the next leader's clock may be behind. */
+    /* File names are never reused, because an old file may still be read or awaiting removal, and a dropped table with
+     * the same name used the same directory. File numbers are therefore based on the clock. In a cluster they are ids,
+     * which include the node number, because the next leader's clock may be behind. */
     struct kl__partition p = {.engine = m->engine, .table = m->table, .scope = m->scope};
     struct kl_segment *list;
     size_t n;
@@ -143,6 +147,7 @@ static enum kl_rc commit_file(
     return rc;
 }
 
+/* Opens the partition's storage, and commits the local file as a segment in the partition's directory. */
 static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, struct kl_err *err) {
     struct kl__open_storage *o;
     struct kl_buf folder = {0};
@@ -184,7 +189,8 @@ enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows,
 
 /* ---- manifest ---- */
 
-/* Beside the newest file, about those that lie there. Without any there is none: it went with the last one. */
+/* Writes the manifest next to the newest segment file, listing the segments in that directory. Writes nothing if there
+ * are no files, because the manifest was removed with the last one. */
 static enum kl_rc put_manifest(
     const struct kl__partition *p, bool only_folder, struct kl_arena *arena, struct kl_buf *json, struct kl_err *err) {
     struct kl_manifest manifest = {.table = p->table, .user = p->scope.user, .now_us = kl_clock_wall_us()};
