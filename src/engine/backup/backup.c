@@ -1,8 +1,9 @@
-/* The job of BACKUP DATABASE and BACKUP USER: one snapshot, the rows of every table, the users' other records, then the
- * definitions. What it writes: backup.h. BACKUP USER takes the USER tables only, and of them the matching partitions.
+/* The job of BACKUP DATABASE and BACKUP USER. It takes one snapshot, and writes the rows of every table, then the user
+ * records, and then the definitions, in the format that backup.h describes. BACKUP USER includes only the matching
+ * partitions of USER tables.
  *
- * While it runs, the snapshot keeps what it reads: rows that are replaced, and files of segments that are merged or
- * dropped (garbage.c). */
+ * While the job runs, its snapshot protects the data that it reads, including rows that are replaced and segment files
+ * that are merged or dropped in the meantime (garbage.c). */
 #include "base/format.h"
 #include "cluster/history.h"
 #include "engine/backup/backup_queries.h"
@@ -17,18 +18,18 @@ struct job {
     struct kl__backup_run run;
     struct kl__job *job;
     struct kl__backup_subject subject;
-    struct kl_cat *cat;    /* at the snapshot */
-    uint32_t *files;       /* of rows, by place in the catalog */
-    uint32_t records_file; /* 0: none */
-    struct kl_map stored;  /* ids of the tables whose rows it has */
+    struct kl_cat *cat;    /* the catalog as of the snapshot */
+    uint32_t *files;       /* number of each table's row file, indexed by the table's position in the catalog */
+    uint32_t records_file; /* number of the user records file; 0 if there is none */
+    struct kl_map stored;  /* set of the ids of the tables whose rows have been written */
     struct kl_backup_out *out;
     struct kl_buf record;
     struct kl_arena arena;
     size_t tables;
     int64_t taken_us;
-    uint64_t position; /* of the store's log, or the cluster's, before the snapshot */
-    int64_t log_id;    /* of the cluster's */
-    uint32_t *ids;     /* of tables and topics */
+    uint64_t position; /* position in the store's or the cluster's log, read before the snapshot was taken */
+    int64_t log_id;    /* id of the cluster's log; 0 on a single server */
+    uint32_t *ids;     /* ids of the tables and topics, in the order of their definitions */
 };
 
 static bool is_whole(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
@@ -54,7 +55,7 @@ static void begin_record(struct job *j, enum kl__backup_kind kind, const char *n
     kl_buf_lstr(&j->record, kl_slice_str(name));
 }
 
-/* Copies the record at an iterator over the meta family. */
+/* Copies the current record of an iterator over KL_CF_META into the backup. */
 static enum kl_rc put_meta_record(struct job *j, enum kl__backup_kind kind, struct kl_iter *it, struct kl_err *err) {
     kl_buf_u8(&j->record, (uint8_t)kind);
     kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
@@ -66,7 +67,7 @@ static bool uses_storage(const struct job *j, const char *id) {
     bool used = is_whole(j);
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
-        used = is_table_wanted(j, t) && (t->options.use_user_storage || /* any */
+        used = is_table_wanted(j, t) && (t->options.use_user_storage || /* users may choose any storage */
                                             kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
     }
     return used;
@@ -84,6 +85,7 @@ static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Writes the included namespaces and lists their names in `info`. Fails if there are none. */
 static enum kl_rc write_namespaces(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
     const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->cat) + 1);
     if (names == NULL) {
@@ -147,7 +149,7 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
                               : kl_fail(err, KL_E_NOT_FOUND, "no user matches '%.*s'", KL_FMT(j->subject.users));
 }
 
-/* Writes the tokens of agents. A secret is stored as its hash only. */
+/* Writes the agent tokens of the included users. The records contain only the hashes of the secrets. */
 static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_AGENT_TOKEN, j->run.snap);
     enum kl_rc rc = KL_OK;
@@ -166,7 +168,7 @@ static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
 
 static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct job *j = ctx;
-    if (s->every_us == 0) { /* damaged */
+    if (s->every_us == 0) { /* the schedule's record is corrupt */
         return KL_OK;
     }
     const struct kl_backup_schedule plain = kl__schedule_plain(s);
@@ -176,6 +178,7 @@ static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, 
     return put_record(j, err);
 }
 
+/* Writes the last file of the backup, which contains the definitions, and adds the namespaces and ids to `info`. */
 static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
     uint32_t file;
     KL_TRY(kl_backup_out_new(j->run.backup, &j->out, &file, err));
@@ -219,13 +222,15 @@ static enum kl_rc publish_backup(struct job *j, const struct kl_backup_about *ab
 }
 
 #define AT_NODE_BYTES 16
-/* For messages: in a cluster a folder is one server's. node 0: this one's. */
+/* Returns the message suffix " at node N" for a backup in a node's directory, or "" for a remote backup or a single
+ * server. Node 0 means this node. */
 static const char *at_node(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
     const struct kl_engine *e = j->run.engine;
     snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.facts.node_id);
     return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
 }
 
+/* Writes the contents of the backup from the snapshot, releases the snapshot, and completes the backup. */
 static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     struct kl_backup_about about = {.server_version = KL_VERSION,
         .taken_us = j->taken_us,
@@ -259,7 +264,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     KL_TRY(write_definitions(j, &about, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
     j->run.snap = NULL;
-    kl__log_readers_close(j->run.engine); /* the log of the backup before has to reach this one's moment */
+    kl__log_readers_close(j->run.engine); /* the previous backup's log must reach the time of this backup */
     KL_TRY(publish_backup(j, &about, err));
     char node[AT_NODE_BYTES];
     kl__job_say(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
@@ -268,7 +273,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
-/* The server ended after the backup was whole, and before that was recorded. */
+/* Returns true if an earlier run of this job completed the backup, but the server stopped before recording that. */
 static bool was_made(const struct job *j, const struct kl_backup_rules *rules) {
     struct kl__backup_listed list;
     struct kl_err ignored = {0};
@@ -294,6 +299,7 @@ static enum kl_rc find_position(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Runs a backup job. A backup to a remote location is written to a staging directory first, and then uploaded. */
 static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {.run = {.engine = e, .stop = kl__job_stop(job)}, .job = job, .subject = kl__backup_subject(job)};
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
@@ -303,7 +309,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     char stage[KL_BACKUP_PATH_MAX];
     const struct kl_backup_rules staged = kl__backup_stage(e, kl__job_id(job), stage);
     bool remote = kl__backup_is_remote(j.subject.path);
-    kl_dir_remove(stage); /* of a try that a stop of the server interrupted */
+    kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
     enum kl_rc rc = kl__backup_location(e, location, err);
     bool made = rc == KL_OK && was_made(&j, &location->rules);
     if (rc == KL_OK && !made) {
@@ -313,7 +319,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     if (rc == KL_OK && !made) {
         j.run.snap = kl_snapshot_take(e->o.store);
         j.taken_us = kl_clock_wall_us();
-        kl__job_say(job, "Writing"); /* the statement waits for this */
+        kl__job_say(job, "Writing"); /* the BACKUP statement waits for this first status message */
         rc = write_all(&j, err);
         kl_snapshot_release(e->o.store, j.run.snap);
     }

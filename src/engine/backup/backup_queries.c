@@ -1,5 +1,6 @@
-/* Standing queries in a backup: their definitions alone. A restore brings back those of the topics that it makes, and a
- * fill tells their answers anew. A topic that is there keeps the queries that it has. */
+/* Backup and restore of standing queries. A backup contains only their definitions. A restore recreates the queries of
+ * the topics that it creates, and their results are then published again in full. A topic that already exists keeps its
+ * current queries. */
 #include "engine/backup/backup_queries.h"
 #include "base/format.h"
 #include "engine/standing/standing.h"
@@ -9,9 +10,10 @@ struct writing {
     struct kl_slice ns;
     struct kl_backup_out *out;
     struct kl_buf record;
-    const struct kl_topic *topic; /* of the last query */
+    const struct kl_topic *topic; /* topic of the previous query, cached to avoid a lookup */
 };
 
+/* Writes one standing query to the backup, if its topic exists and is in an included namespace. */
 static enum kl_rc write_query(void *ctx, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct writing *w = ctx;
     struct kl__standing_definition d;

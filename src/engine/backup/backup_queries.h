@@ -1,18 +1,20 @@
-/* Standing queries on their way through a backup. */
+/* Backup, verification and restore of standing queries. */
 #ifndef KL_ENGINE_BACKUP_BACKUP_QUERIES_H
 #define KL_ENGINE_BACKUP_BACKUP_QUERIES_H
 
 #include "engine/backup/restore.h"
 
-/* Those of the topics of a namespace, or (empty) of all. */
+/* Writes to `out` the standing queries of the topics in namespace `ns`, or of all topics if `ns` is empty. */
 enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,
     struct kl_backup_out *out, struct kl_err *err);
+/* Checks that the backup record of a standing query can be decoded, and returns the decoding error if not. */
 enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err);
-/* In the last step of a restore, after the topics, while the other writers stand still. Adds its key to `keys`,
- * for the next function. */
+/* Restores one standing query, and adds its key to `keys` for kl__restored_queries. Skips the query unless its topic
+ * was created by this restore, and if its user was erased. Call in the last step of a restore, after the topics have
+ * been restored and while the other writer threads are paused. */
 enum kl_rc kl__restore_query(
     struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err);
-/* After the commit: memory takes them. Waits for the metadata writer. */
+/* Loads the restored standing queries into memory. Call after the commit. Waits for the metadata writer thread. */
 void kl__restored_queries(struct kl_engine *e, const struct kl__restore_list *keys);
 
 #endif

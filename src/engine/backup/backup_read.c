@@ -1,4 +1,4 @@
-/* Records of a backup, as they are read: what they say, not whether it fits together. Format: backup.h. */
+/* Decodes the records of a backup (format in backup.h), without checking that they are consistent with each other. */
 #include "engine/backup/backup.h"
 #include "store/key.h"
 

@@ -1,18 +1,18 @@
-/* Writes the users' records that are not rows into one file of a backup: history, calls of agents and durable streams.
- * They are copied as the snapshot has them. backup.h has the format. Runs on the job's thread. */
+/* Writes history, agent calls and durable streams to the user records file of a backup. The records are copied
+ * unchanged from the snapshot. backup.h describes the format. Runs on the job's thread. */
 #include "engine/backup/backup.h"
 #include "engine/history/format.h"
 
-#define ARENA_BYTES ((size_t)64 << 20) /* for one record of a change */
+#define ARENA_BYTES ((size_t)64 << 20) /* memory limit for decoding one change record */
 
 struct dump {
     struct kl__backup_run *run;
     const struct kl_map *tables;
-    struct kl_backup_out *out; /* NULL until there is something */
+    struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
-    uint32_t id;          /* of the records that are being written */
-    bool has_scope;       /* the current scope has been named in the file */
-    bool has_last_change; /* the last record of a change was written, so its mark is too */
+    uint32_t id;          /* kind of the records that are being written, such as KL_CALLS_ID */
+    bool has_scope;       /* the partition record for the current scope has been written */
+    bool has_last_change; /* the previous change record was included, so its undo marker is included too */
     struct kl_buf record;
     struct kl_arena arena;
 };
@@ -21,7 +21,8 @@ static bool has_table(const struct dump *d, uint32_t table) {
     return kl_map_get(d->tables, kl_slice(&table, sizeof(table))) != NULL;
 }
 
-/* Decides whether the record at the iterator belongs into the backup. History does only if it concerns its tables. */
+/* Sets *ret to true if the iterator's current record belongs in the backup. History is included only if it concerns a
+ * table in the backup. */
 static enum kl_rc is_included(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_slice rest,
     bool *ret, struct kl_err *err) {
     struct kl__change_record c;
@@ -49,7 +50,8 @@ static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
     return rc;
 }
 
-/* Writes the record at the iterator if it is included, after the name of its scope if it is the first one. */
+/* Writes the iterator's current record if it is included. The first record of a scope is preceded by a partition
+ * record. */
 static enum kl_rc dump_record(
     struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_slice rest, struct kl_err *err) {
     bool included;
@@ -76,7 +78,7 @@ static enum kl_rc dump_record(
     return put_record(d, err);
 }
 
-/* Writes the records that a scope has under d->id. */
+/* Writes a scope's records of the kind d->id, if the backup includes that scope. */
 static enum kl_rc dump_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct dump *d = ctx;
     struct kl_key prefix;
@@ -100,7 +102,8 @@ static enum kl_rc dump_scopes(struct dump *d, uint32_t id, struct kl_err *err) {
 }
 
 static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
-    const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")}; /* where each table's history starts */
+    /* the scope that stores the start time of each table's history */
+    const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
     d->id = KL_PAST_ID;
     KL_TRY(dump_scope(d, &times, err));
     KL_TRY(dump_scopes(d, KL_PAST_ID, err));

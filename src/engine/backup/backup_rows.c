@@ -1,25 +1,25 @@
-/* The rows of a table, at a snapshot, into a file of a backup. Format: backup.h. */
+/* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
 #include "engine/backup/backup.h"
 #include "engine/scan/replicas.h"
 
 #include <stdlib.h>
 
-#define CHECK_EVERY 1024 /* entries between two looks at the stop flag */
+#define CHECK_EVERY 1024 /* number of entries between checks of the stop flag */
 #define SEGMENT_BYTES ((size_t)16 << 20)
 
 struct dump {
     struct kl__backup_run *run;
     struct kl_table *table;
-    struct kl_backup_out *out; /* NULL until there is something */
+    struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
-    enum kl__backup_kind kind; /* what is being written */
+    enum kl__backup_kind kind; /* kind of the entries that are being written */
     enum kl_cf cf;
-    uint32_t id; /* of the table or index */
+    uint32_t id; /* id of the table or index that is being written */
     uint8_t index;
     uint64_t n;
     struct kl_buf record;
-    struct kl_arena arena; /* of one segment or file */
-    struct kl_map copied;  /* paths of files in storages -> number of their copy */
+    struct kl_arena arena; /* memory for the current segment record or file record */
+    struct kl_map copied;  /* contents that are already copied: path in the storage -> file number in the backup */
 };
 
 static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
@@ -31,7 +31,7 @@ static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
     return rc;
 }
 
-/* ---- entries of each kind; rest: of the key, after the table's or index's id ---- */
+/* ---- writing each kind of entry; `rest` is the key suffix after the table or index id ---- */
 
 static enum kl_rc put_row(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
     struct kl_row_head head;
@@ -46,11 +46,12 @@ static enum kl_rc put_row(struct dump *d, struct kl_slice rest, struct kl_slice 
 }
 
 struct original {
-    const char *kind; /* in errors */
+    const char *kind; /* description of the file for error messages */
     const char *storage_id, *path;
     uint64_t bytes, checksum;
 };
 
+/* Copies a file from its storage into the backup, and verifies its size and checksum. Sets *ret_file to its number. */
 static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *ret_file, struct kl_err *err) {
     const struct kl_until until = {.cancelled = d->run->stop};
     char path[KL_BACKUP_FILE_PATH_BYTES];
@@ -72,6 +73,7 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     return rc;
 }
 
+/* Writes a segment record, and copies the segment's file into the backup if it has one. */
 static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
     int64_t last = kl_key_row_seq(rest);
     struct kl_segment s = {0};
@@ -92,7 +94,8 @@ static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_sl
     return put_record(d, err);
 }
 
-/* Files without a row stay behind. Content that several files have is copied with the first. */
+/* Writes the record of a file in a FILE column, unless no row has referenced the file yet. Content that several files
+ * share is copied only once. */
 static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, struct kl_err *err) {
     struct kl_file f;
     KL_TRY(kl_file_decode(value, id, &f, err));
@@ -115,6 +118,7 @@ static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, st
     return put_record(d, err);
 }
 
+/* Writes one store entry as a record of the kind d->kind. */
 static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
     switch (d->kind) {
     case KL__BACKUP_ROW:
@@ -130,7 +134,7 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
             return put_file(d, kl_file_key_last(rest), value, err);
         }
         if (rest.len > 0 && rest.ptr[0] == 'b') {
-            return KL_OK; /* a sum, also of files that stay behind */
+            return KL_OK; /* skip the byte total, because it also counts files that are not backed up */
         }
         kl_buf_u8(&d->record, KL__BACKUP_FILE_ENTRY);
         kl_buf_lstr(&d->record, rest);
@@ -149,7 +153,8 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
 
 /* ---- partitions ---- */
 
-/* Hot rows at or below the watermark are copies of archived ones. */
+/* Positions the iterator at the first entry to write. Skips hot rows at or below the watermark, because they are copies
+ * of archived rows. */
 static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_err *err) {
     struct kl__partition p = {.engine = d->run->engine, .table = d->table, .scope = *scope, .snap = d->run->snap};
     struct kl_key from;
@@ -164,6 +169,7 @@ static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struc
     return KL_OK;
 }
 
+/* Writes a partition record and the partition's entries of the kind d->kind, if the backup includes the user. */
 static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct dump *d = ctx;
     struct kl_key part;
@@ -197,6 +203,7 @@ static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_c
     return kl__each_at(d->run->engine, &at, dump_partition, d, err);
 }
 
+/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and fully built indexes. */
 static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
     if (kl__cold_any(d->run->engine, d->id)) {
         KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));

@@ -1,10 +1,11 @@
-/* Backups in a storage: BACKUP DATABASE TO STORAGE 'archive' 'monday', or to an address that a storage covers.
+/* Backups in a storage, as in BACKUP DATABASE TO STORAGE 'archive' 'monday', or at a URL that a storage covers.
  *
- * Such a backup is made in a folder of the data directory first, then uploaded, its list last: without backup.json
- * there is none. A restore downloads it into such a folder. So the data directory needs room for the whole backup
- * meanwhile. The folder goes with the job, and with the server's next start.
+ * Such a backup is first written to a staging directory inside the data directory, and then uploaded. The manifest is
+ * uploaded last, because the backup is not valid without it. A restore downloads the files into a staging directory
+ * too. The data directory therefore temporarily needs space for the whole backup. The staging directory is removed when
+ * the job ends, or at the next server startup.
  *
- * In what follows a place is an absolute path of this machine, or "storage://id/path". */
+ * In this file, a location is an absolute local path or "storage://id/path". */
 #include "engine/backup/backup.h"
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/peer.h"
@@ -14,13 +15,13 @@
 
 #define SCHEME "storage://"
 #define LIST "backup.json"
-#define PARTIAL "backup.json.partial" /* what an upload that was interrupted leaves beside its files */
+#define PARTIAL "backup.json.partial" /* marker object that identifies an unfinished or interrupted upload */
 #define OBJECT_BYTES (KL_BACKUP_PATH_MAX + 40)
 #define TIDY_NS 10000000000ll
 
 bool kl__backup_is_remote(const char *location) { return strncmp(location, SCHEME, strlen(SCHEME)) == 0; }
 
-/* ---- which storage ---- */
+/* ---- resolving locations ---- */
 
 static struct kl_slice without_slashes(struct kl_slice s) {
     while (s.len > 0 && s.ptr[0] == '/') {
@@ -32,8 +33,8 @@ static struct kl_slice without_slashes(struct kl_slice s) {
     return s;
 }
 
-/* The base of a bucket is an address itself: "s3://bucket/folder" covers "s3://bucket/folder/monday", which is "monday"
- * there. */
+/* Returns true if the URL is below the storage's base URL, and sets *ret_path to the remainder. For example, the base
+ * "s3://bucket/dir" covers "s3://bucket/dir/monday" with the path "monday". */
 static bool storage_covers(const struct kl_storage *s, struct kl_slice address, struct kl_slice *ret_path) {
     struct kl_slice base = without_slashes(kl_slice_str(s->base_directory != NULL ? s->base_directory : ""));
     if (base.len == 0 || address.len <= base.len || !kl_slice_starts_with(address, base) ||
@@ -44,6 +45,8 @@ static bool storage_covers(const struct kl_storage *s, struct kl_slice address, 
     return true;
 }
 
+/* Returns the storage that a "storage://" URL names or that covers another URL, or NULL. Sets *ret_path to the path
+ * within that storage. */
 static const struct kl_storage *find_storage(
     const struct kl_cat *cat, struct kl_slice address, struct kl_slice *ret_path) {
     if (kl_slice_starts_with(address, KL_S(SCHEME))) {
@@ -62,6 +65,7 @@ static const struct kl_storage *find_storage(
     return NULL;
 }
 
+/* Builds the location of `path` in a storage: a local path for a file system storage, otherwise a "storage://" URL. */
 static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s, struct kl_slice path,
     const struct kl_backup_rules *rules, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
     char *folder = NULL;
@@ -85,7 +89,8 @@ static enum kl_rc place_in_folder(const struct kl_engine *e, const struct kl_bac
     KL_TRY(kl_backup_path(rules, given, ret, err));
     if (e->cluster != NULL && given.ptr[0] != '/') {
         const char *rest = ret + strlen(rules->base);
-        if (rest[0] == '/' && strchr("~$", rest[1]) == NULL) { /* else it could not be given as a relative path */
+        if (rest[0] == '/' && strchr("~$", rest[1]) == NULL) {
+            /* a relative path must not be empty or start with '~' or '$' */
             memmove(ret, rest + 1, strlen(rest));
         }
     }
@@ -125,7 +130,7 @@ struct remote {
     struct kl_engine *engine;
     struct kl__open_storage *storage;
     struct kl_blob *blob;
-    const char *path; /* in the storage */
+    const char *path; /* the backup's path within the storage */
     struct kl_until until;
 };
 
@@ -158,7 +163,7 @@ static enum kl_rc see_one(void *ctx, const struct kl_blob_item *item, struct kl_
     return KL_E_END;
 }
 
-/* KL_OK: nothing is there but what an interrupted upload left. */
+/* Returns KL_OK if the location is empty or contains only an interrupted upload, and KL_E_EXISTS otherwise. */
 static enum kl_rc check_free(struct remote *r, const char *location, struct kl_err *err) {
     char below[OBJECT_BYTES];
     bool whole, partial, any = false;
@@ -184,16 +189,16 @@ enum kl_rc kl__backup_remote_free(struct kl_engine *e, const char *location, str
     return rc;
 }
 
-/* ---- the folder here ---- */
+/* ---- staging directory ---- */
 
 struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *id, char ret_path[KL_BACKUP_PATH_MAX]) {
     snprintf(ret_path, KL_BACKUP_PATH_MAX, "%s/backup-%s", e->o.temp_dir, id);
     return (struct kl_backup_rules){.base = "/"};
 }
 
-/* ---- up ---- */
+/* ---- upload ---- */
 
-/* Everything but the list. */
+/* Clears the location, writes the partial marker, and uploads all files except the manifest. */
 static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_backup *b, struct kl_err *err) {
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
     uint64_t deleted;
@@ -219,7 +224,8 @@ static enum kl_rc upload_list(struct remote *r, struct kl__job *job, struct kl_e
     return kl_blob_put_file(r->blob, object_of(r, LIST, object), list, &r->until, err);
 }
 
-/* The mark goes last: what a failure leaves is an interrupted upload. */
+/* Removes a backup's objects. The partial marker is written first and deleted last, so that a failure leaves the same
+ * state as an interrupted upload. */
 static enum kl_rc remove_objects(struct remote *r, const struct kl_until *until, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t deleted;
@@ -238,8 +244,8 @@ enum kl_rc kl__backup_remote_remove(
     return rc;
 }
 
-/* After the list is there the mark says nothing any more; without it, what is there goes. Where that fails, the next
- * backup to this path does it. */
+/* Cleans up after an upload: deletes the partial marker if the backup is complete, or all objects if it is not. Errors
+ * are ignored, because the next backup to this path removes an interrupted upload. */
 static void tidy_remote(struct remote *r, bool whole) {
     char object[OBJECT_BYTES];
     struct kl_err ignored;
@@ -265,7 +271,7 @@ enum kl_rc kl__backup_upload(
     return rc;
 }
 
-/* ---- down ---- */
+/* ---- download ---- */
 
 enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const struct kl_backup *b, uint32_t number,
     const _Atomic bool *stop, struct kl_err *err) {
@@ -290,12 +296,12 @@ static const struct kl_backup_rules anywhere = {.base = "/"};
 
 static enum kl_rc make_stage(const char *stage, char ret_list[OBJECT_BYTES], struct kl_err *err) {
     kl_autofree char *data = kl_xprintf("%s/data", stage);
-    kl_dir_remove(stage); /* of a try that a stop of the server interrupted */
+    kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
     snprintf(ret_list, OBJECT_BYTES, "%s/" LIST, stage);
     return kl_dir_make(data, 0700, err);
 }
 
-/* The folder may be another server's. */
+/* Opens a backup in a directory on any node. If another node has it, its manifest is downloaded to `stage`. */
 static enum kl_rc open_in_cluster(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
     const char *stage, struct kl_backup **ret, struct kl_err *err) {
     struct kl__backup_listed list;

@@ -1,5 +1,5 @@
-/* BACKUP DATABASE and RESTORE DATABASE: what can be said at once about the path is checked here, in the query pool; a
- * job does the rest. */
+/* The BACKUP and RESTORE statements. They run quick checks of the path in the query pool, and submit a job that does
+ * the work. */
 #include "base/format.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/folder_internal.h"
@@ -21,7 +21,7 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
         return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
             e->o.data_dir != NULL ? strerror(errno) : "there is none");
     }
-    /* Where relative paths begin. */
+    /* Relative paths start at the parent of the data directory, unless a backup directory is configured. */
     struct kl_slice base = kl_slice(ret->data, (size_t)(strrchr(ret->data, '/') - ret->data));
     if (e->o.backups_dir != NULL && e->o.backups_dir[0] != '\0') {
         base = kl_slice_str(e->o.backups_dir);
@@ -61,10 +61,11 @@ bool kl__backup_under_way(struct kl_engine *e, const char *path) {
 
 /* ---- checks ---- */
 
-/* The backup is open, with its list in a folder of its own if it is not here. */
+/* A backup that is opened only to read its manifest. If the backup is not local, the manifest is downloaded to a
+ * temporary staging directory. */
 struct listing {
     char stage[KL_BACKUP_PATH_MAX];
-    struct kl_backup *backup; /* or NULL */
+    struct kl_backup *backup; /* the opened backup, or NULL */
 };
 
 static void listing_begin(const struct kl_engine *e, struct listing *l) {
@@ -105,7 +106,8 @@ static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, st
     return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no namespace '%.*s'", path, KL_FMT(ns));
 }
 
-/* One that is being made has no list yet. ns: it must have this namespace; empty: any. */
+/* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
+ * still in progress passes, because it has no manifest yet. */
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
     struct kl_slice ns, struct kl_err *err) {
     struct listing l;
@@ -116,10 +118,11 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
     rc = rc == KL_OK ? need_namespace(l.backup, path, ns, err) : rc;
     listing_end(&l);
-    return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc; /* not the server's own data */
+    return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc; /* KL_E_CORRUPT is reserved for the server's own data */
 }
 
-/* A path names one backup in the whole cluster. */
+/* Checks that a new backup can be written to `path`. In a cluster, no node may have a backup there, because a path must
+ * identify a single backup. */
 static enum kl_rc check_target(
     struct kl_engine *e, const struct kl_backup_rules *rules, const char *path, struct kl_err *err) {
     struct kl__backup_listed list;
@@ -181,7 +184,7 @@ enum kl_rc kl__backup_submit(
     return rc;
 }
 
-/* ---- the moment of a backup ---- */
+/* ---- waiting for the backup's snapshot ---- */
 
 struct begun {
     const char *id;
@@ -193,11 +196,13 @@ static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
     if (strcmp(job->id, b->id) != 0) {
         return KL_OK;
     }
-    b->yes = job->finished_us != 0 || job->message[0] != '\0'; /* it speaks when it has its snapshot */
+    /* the job sets its first message after taking the snapshot */
+    b->yes = job->finished_us != 0 || job->message[0] != '\0';
     return KL_E_END;
 }
 
-/* What follows the statement must not be in the backup: the answer comes when its moment has passed. */
+/* Waits until the backup job has taken its snapshot, so that writes after the statement are not in the backup. Cancels
+ * the job if it does not start within BEGIN_NS. */
 static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err *err) {
     struct begun b = {.id = id};
     struct kl_err ignored;
@@ -217,6 +222,7 @@ static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err 
     return kl_fail(err, KL_E_OVERLOADED, "the backup could not begin: other jobs are running, see system.jobs");
 }
 
+/* Checks the path, submits a backup or database restore job, and sets the statement's result message. */
 static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location *location, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     bool backup = p->kind == KL_PLAN_BACKUP;
@@ -244,7 +250,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* Subject: restore_table.c. */
+/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore_table.c describes the format of its subject. */
 static enum kl_rc submit_table_job(
     struct kl_engine *e, const struct kl_plan *p, const char *path, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     const struct kl_plan_restore_table *t = p->restore_table;

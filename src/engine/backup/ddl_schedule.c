@@ -1,5 +1,5 @@
-/* CREATE, ALTER and DROP BACKUP SCHEDULE. Whether backups can be made at the place is tried first, in the query pool;
- * the metadata writer then changes the record. */
+/* CREATE, ALTER and DROP BACKUP SCHEDULE. CREATE first checks in the query pool that backups can be written to the
+ * location. The metadata writer thread then changes the schedule's record. */
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
 
@@ -14,6 +14,7 @@ static enum kl_rc count_one(void *ctx, const struct kl_backup_schedule *s, struc
                : kl_fail(err, KL_E_TOO_LARGE, "There may be %d backup schedules", KL_BACKUP_SCHEDULES_MAX);
 }
 
+/* Stores a new schedule with the time of its first run. Runs on the metadata writer thread. */
 static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_backup_schedule s = *plan->schedule, old;
@@ -34,12 +35,14 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         s.first_us = now_us - now_us % KL_US_PER_DAY + s.at_us;
         s.first_us += s.first_us <= now_us ? KL_US_PER_DAY : 0;
     }
-    s.next_us = s.with_log ? now_us : s.first_us; /* a log needs a backup that it begins with */
+    s.next_us = s.with_log ? now_us : s.first_us; /* a log must start from a backup, so the first one runs now */
     kl_backup_schedule_put(d->change.batch, &s);
     kl__ddl_say(d, "Backup schedule '%.*s' created", KL_FMT(s.name));
     return kl__ddl_audit(d, "");
 }
 
+/* Checks that a backup could be written to the schedule's location, and then passes the statement to the writer
+ * thread. */
 static void create_in_pool(struct kl__ddl *d) {
     struct kl_engine *e = d->run->e;
     struct kl_err *err = d->run->err;
@@ -64,7 +67,7 @@ static void create_in_pool(struct kl__ddl *d) {
 
 /* ---- ALTER, DROP ---- */
 
-/* Times that passed during a pause are not made up. */
+/* Pauses, resumes or triggers a schedule. Runs that were missed during a pause are skipped. */
 static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_backup_schedule s;
@@ -93,7 +96,7 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
-/* What it has made stays, and a backup under way goes on. */
+/* Drops a schedule. Its existing backups are kept, and a running backup continues. */
 static enum kl_rc drop_schedule(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_backup_schedule s;

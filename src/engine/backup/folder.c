@@ -1,10 +1,10 @@
-/* A backup's life: made, finished, opened again.
+/* Creates, finishes, opens and removes backup directories.
  *
- *   create   the folder is empty. backup.json.partial is made and locked, then data/
- *   finish   the list is written into backup.json.partial, synced, and takes the name backup.json
- *   close    without finish: data/ and backup.json.partial are removed
+ *   create   checks that the directory is empty, creates and locks backup.json.partial, and creates data/
+ *   finish   writes the manifest to backup.json.partial, syncs it, and renames it to backup.json
+ *   close    removes data/ and backup.json.partial if the backup was not finished
  *
- * A crash leaves backup.json.partial, unlocked: the next backup into that folder clears it. */
+ * A crash leaves an unlocked backup.json.partial, and the next backup to that directory removes the leftovers. */
 #include "engine/backup/folder_internal.h"
 #include "os/os.h"
 
@@ -20,9 +20,10 @@
 
 #define LIST_BYTES_MAX ((size_t)1 << 30)
 
-/* ---- folders ---- */
+/* ---- directories ---- */
 
-/* Names in a folder, until visit says false. */
+/* Calls `visit` for each name in a directory. Returns false if the directory cannot be opened, or as soon as `visit`
+ * returns false. */
 static bool each_name(int folder, bool (*visit)(void *ctx, const char *name), void *ctx) {
     int fd = openat(folder, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
@@ -74,7 +75,7 @@ static bool remove_log(int data) {
     return kl_dir_remove(path) == KL_OK;
 }
 
-/* What a backup consists of, in a folder that has backup.json.partial. */
+/* Removes the data subdirectory and its contents. The backup's directory must contain backup.json.partial. */
 static enum kl_rc clear_folder(int folder, const char *path, struct kl_err *err) {
     int data = openat(folder, KL_BACKUP__DATA, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     bool gone = data < 0 ? errno == ENOENT : remove_log(data) && each_name(data, remove_name, &data);
@@ -139,6 +140,7 @@ enum kl_rc kl_backup_create(
     return KL_OK;
 }
 
+/* Writes the manifest to backup.json.partial, syncs it and the data subdirectory, and renames it to backup.json. */
 static enum kl_rc write_list(struct kl_backup *b, struct kl_slice text, struct kl_err *err) {
     if (ftruncate(b->partial, 0) != 0) {
         return kl_backup__io("write to", b->path, errno, err);
@@ -172,7 +174,7 @@ enum kl_rc kl_backup_finish(struct kl_backup *b, const struct kl_backup_about *a
     kl_buf_deinit(&text);
     if (rc == KL_OK) {
         rc = kl_backup__sync(b->folder, b->path, err);
-        if (rc != KL_OK) { /* it may not outlive a power cut: then it is none */
+        if (rc != KL_OK) { /* the rename may not survive a power failure, so mark the backup as incomplete again */
             renameat(b->folder, KL_BACKUP__LIST, b->folder, KL_BACKUP__PARTIAL);
         }
     }
@@ -184,6 +186,7 @@ enum kl_rc kl_backup_finish(struct kl_backup *b, const struct kl_backup_about *a
 
 /* ---- open ---- */
 
+/* Reads the manifest into `text`. Returns KL_E_NOT_FOUND if there is no backup or if it is incomplete. */
 static enum kl_rc read_list(struct kl_backup *b, struct kl_buf *text, struct kl_err *err) {
     char step[65536];
     ssize_t n = 0;
@@ -281,7 +284,8 @@ void kl_backup_close(struct kl_backup *b) {
     free(b);
 }
 
-/* Without its list it is an interrupted backup, which goes like one. */
+/* Removes a backup's files. The manifest is first renamed to backup.json.partial, so that an interrupted removal leaves
+ * the same state as an interrupted backup. */
 static enum kl_rc take_apart(struct kl_backup *b, struct kl_err *err) {
     bool whole = renameat(b->folder, KL_BACKUP__LIST, b->folder, KL_BACKUP__PARTIAL) == 0;
     if (!whole && errno != ENOENT) {

@@ -1,16 +1,16 @@
-/* A backup on disk: a folder with numbered files, and a list of them that is written last.
+/* The on-disk layout of a backup: a directory with numbered files and a manifest, which is written last.
  *
- *   backup.json            what the backup is; every file with its size and XXH3 checksum
- *   backup.json.partial    in its place for as long as the backup is being written
+ *   backup.json            manifest: describes the backup, and lists each file's size and XXH3 checksum
+ *   backup.json.partial    exists instead of the manifest while the backup is being written
  *   data/000001 ...        the files
  *
- * So a folder is a backup or it is not, whatever ended the one who wrote it. What is in the files
- * is the caller's: records (bytes with their length before them), or the copy of a file.
+ * A directory with a manifest is therefore always a complete backup, even after a crash. The caller defines the
+ * contents of the files. Each is either a sequence of length-prefixed records or a copy of another file.
  *
- * Paths are checked where they are used: the way to a folder is opened part by part and may hold no
- * symbolic link, and all that follows is relative to the folder that was opened.
+ * Paths are checked at the time of use. A path is opened one component at a time and must not contain symbolic links.
+ * All later access is relative to the opened directory.
  *
- * Everything here blocks: for pool threads and jobs. An object belongs to one thread. */
+ * These functions do blocking I/O, so call them only on pool and job threads. Each object belongs to one thread. */
 #ifndef KL_ENGINE_BACKUP_FOLDER_H
 #define KL_ENGINE_BACKUP_FOLDER_H
 
@@ -21,90 +21,110 @@
 #define KL_BACKUP_RECORD_MAX (64u << 20)
 #define KL_BACKUP_FILE_PATH_BYTES 64
 
-/* ---- where backups may be ---- */
+/* ---- allowed locations ---- */
 struct kl_backup_rules {
-    const char *base;          /* absolute folder that relative paths begin at */
-    const char *const *closed; /* no backup is in or below these, except below a base that they contain */
+    const char *base; /* absolute directory against which relative paths are resolved */
+    /* directories that must not contain a backup at any depth, unless the backup is below a `base` inside them */
+    const char *const *closed;
     size_t n_closed;
-    const char *data; /* the data directory, which never holds a backup; may be NULL */
+    const char *data; /* the data directory, which must never contain a backup; may be NULL */
 };
-/* The absolute path that was meant, by its text alone. KL_E_INVALID_INPUT: empty, too long, or with
- * "..", NUL or another control character in it. */
+/* Converts a path to a normalized absolute path without accessing the file system. Returns KL_E_INVALID_INPUT if it is
+ * empty or too long, starts with '~' or '$', or contains "..", NUL or another control character. */
 enum kl_rc kl_backup_path(
     const struct kl_backup_rules *r, struct kl_slice given, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
-/* Functions below take what kl_backup_path gives, or a path that is relative to the base. */
-/* Whether kl_backup_create could begin; changes nothing. */
+/* The functions below accept a result of kl_backup_path, or a path that is relative to the base directory. */
+/* Checks that kl_backup_create could create a backup at `path`, and returns the error if not. Changes nothing. */
 enum kl_rc kl_backup_may_create(const struct kl_backup_rules *r, const char *path, struct kl_err *err);
 
-/* ---- a backup ---- */
+/* ---- backups ---- */
 struct kl_backup_about {
     const char *server_version;
-    int64_t taken_us;         /* the moment whose state it has */
-    const char *only;         /* the one namespace that was asked for; NULL: the whole database */
-    const char *users;        /* the pattern of BACKUP USER; NULL: all users */
-    bool has_user_records;    /* history, and without `only` also calls, durable streams and tokens of agents */
-    const char *const *holds; /* namespaces */
+    int64_t taken_us;  /* time of the snapshot that the backup contains */
+    const char *only;  /* the single namespace that was backed up; NULL for the whole database */
+    const char *users; /* user pattern of BACKUP USER; NULL for all users */
+    /* The backup includes history. Unless it is limited to one namespace, it also includes agent calls, durable streams
+     * and agent tokens. */
+    bool has_user_records;
+    const char *const *holds; /* names of the namespaces in the backup */
     size_t n_holds;
-    const char *job; /* that made it; NULL: not known */
-    /* for the log that begins with it (log_folder.h) */
-    uint64_t position;   /* in the store's log, at or before the moment; 0: an older version made the backup */
-    int64_t log_id;      /* of a cluster's log, if the position is in that; else 0 */
-    const uint32_t *ids; /* of tables and topics, in the order of the definitions */
+    const char *job; /* id of the job that created the backup; NULL if unknown */
+    /* The following fields are needed to replay the backup's log (log_dir.h). */
+    uint64_t position; /* log position at or before the snapshot; 0 if an older version created the backup */
+    int64_t log_id;    /* id of the cluster's log if `position` refers to that log; 0 if it refers to the store's log */
+    const uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */
     size_t n_ids;
 };
 struct kl_backup;
-/* An empty folder, made with those above it where they are missing. What an interrupted backup left
- * in it is removed first. KL_E_EXISTS: there is something else in it. */
+/* Starts a new backup in an empty directory, which is created with its parents if necessary. Leftovers of an
+ * interrupted backup are removed first. Returns KL_E_EXISTS if the directory contains anything else. The caller closes
+ * *ret with kl_backup_close. */
 enum kl_rc kl_backup_create(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err);
-/* From now on it is a backup. Every file must have ended. */
+/* Writes and syncs the manifest, which completes the backup. All of its files must have been finished. */
 enum kl_rc kl_backup_finish(struct kl_backup *b, const struct kl_backup_about *about, struct kl_err *err);
-/* KL_E_NOT_FOUND: there is none. KL_E_CORRUPT, KL_E_UNSUPPORTED: made by a newer version. */
+/* Opens a complete backup and reads its manifest. Returns KL_E_NOT_FOUND if there is no backup, KL_E_CORRUPT if the
+ * manifest or the data directory is invalid, or KL_E_UNSUPPORTED if a newer version created it. The caller closes *ret
+ * with kl_backup_close. */
 enum kl_rc kl_backup_open(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err);
-/* One that was created and not finished is removed. Accepts NULL. */
+/* Closes and frees the backup. If it was created but not finished, its files are removed. Accepts NULL. */
 void kl_backup_close(struct kl_backup *b);
-/* Removes a backup, or what is left of one, and its folder if nothing else is in it. KL_OK also when there is none. */
+/* Removes a complete or partial backup, and then its directory if that is empty. Returns KL_OK if there is no
+ * backup. */
 enum kl_rc kl_backup_remove(const struct kl_backup_rules *r, const char *path, struct kl_err *err);
-/* The same unless the backup is damaged, or another job has made it. */
+/* Removes a backup like kl_backup_remove, but returns KL_OK without removing it if it is corrupt or was not created by
+ * `job`. */
 enum kl_rc kl_backup_remove_made(
     const struct kl_backup_rules *r, const char *path, struct kl_slice job, struct kl_err *err);
-/* Of an open backup; lives as long as it does. */
+/* Returns the description from the manifest of an opened backup. It is valid until the backup is closed. */
 const struct kl_backup_about *kl_backup_about(const struct kl_backup *b);
-uint32_t kl_backup_n_files(const struct kl_backup *b); /* they have the numbers 1 .. n */
-uint64_t kl_backup_bytes(const struct kl_backup *b);   /* of all files */
+uint32_t kl_backup_n_files(const struct kl_backup *b); /* Returns the number of files. They are numbered from 1. */
+uint64_t kl_backup_bytes(const struct kl_backup *b);   /* Returns the total size of the files in bytes. */
 
 /* ---- files ---- */
-/* To read a file that others may have put there: it is a file, and no link. KL_E_CORRUPT. */
+/* Opens a file of the backup for reading. The backup is untrusted, so the file must be a regular file and not a
+ * symbolic link. Returns KL_E_CORRUPT otherwise. The caller closes *ret_fd. */
 enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *ret_fd, struct kl_err *err);
-/* The same without reading the list, which is number 0. */
+/* Opens a file like kl_backup_open_file, but by the backup's path and without parsing the manifest. Number 0 selects
+ * the manifest itself. */
 enum kl_rc kl_backup_open_part(
     const struct kl_backup_rules *r, const char *path, uint32_t number, int *ret_fd, struct kl_err *err);
-/* A path by which other functions reach a file of the server's own folder for as long as the backup is open. */
+/* Builds a path to a file of the backup that is valid while the backup is open. Use it only for a directory that the
+ * server itself created. */
 void kl_backup_file_path(const struct kl_backup *b, uint32_t number, char ret[KL_BACKUP_FILE_PATH_BYTES]);
 
-/* Records into a new file. */
+/* Writes records to a new file of a backup. */
 struct kl_backup_out;
+/* Creates the next file of the backup, and returns a writer for it and its number. The caller must pass *ret to
+ * kl_backup_out_end or kl_backup_out_abort. */
 enum kl_rc kl_backup_out_new(struct kl_backup *b, struct kl_backup_out **ret, uint32_t *ret_number, struct kl_err *err);
-/* Appends one record. KL_E_TOO_LARGE past KL_BACKUP_RECORD_MAX, KL_E_IO. */
+/* Appends one record. Returns KL_E_TOO_LARGE if it exceeds KL_BACKUP_RECORD_MAX, or KL_E_IO if the write fails. */
 enum kl_rc kl_backup_put(struct kl_backup_out *o, struct kl_slice record, struct kl_err *err);
-/* On KL_OK the file is on disk and was read back. Frees *o either way. */
+/* Flushes and syncs the file, and verifies it by reading it back from disk. Frees *o even on failure. */
 enum kl_rc kl_backup_out_end(struct kl_backup_out *o, struct kl_err *err);
-void kl_backup_out_drop(struct kl_backup_out *o); /* of a backup that fails; accepts NULL */
+/* Frees the writer of a failed backup without finishing its file. Accepts NULL. */
+void kl_backup_out_drop(struct kl_backup_out *o);
 
-/* A file that the caller makes: takes a number, writes to its kl_backup_file_path, then has it
- * checked and listed. KL_E_CORRUPT: it is not what it should be. */
+/* Reserves the number of a file that the caller writes itself. The caller then writes to kl_backup_file_path and calls
+ * kl_backup_finish_file. Returns KL_E_TOO_LARGE if the backup already has KL_BACKUP_FILES_MAX files. */
 enum kl_rc kl_backup_reserve(struct kl_backup *b, uint32_t *ret_number, struct kl_err *err);
+/* Syncs a reserved file, reads it back from disk, and records it for the manifest. Returns KL_E_CORRUPT if it does not
+ * have the given size and checksum. */
 enum kl_rc kl_backup_keep(struct kl_backup *b, uint32_t number, uint64_t bytes, uint64_t checksum, struct kl_err *err);
 
-/* Compares a file with the list. KL_E_CORRUPT, also when it is missing. KL_E_CANCELLED. */
+/* Checks a file's size and checksum against the manifest. Returns KL_E_CORRUPT if they differ or the file is missing,
+ * or KL_E_CANCELLED if *stop becomes true. `stop` may be NULL. */
 enum kl_rc kl_backup_verify(struct kl_backup *b, uint32_t number, const _Atomic bool *stop, struct kl_err *err);
 
-/* Records out of a file. */
+/* Reads the records of one file of a backup. */
 struct kl_backup_in;
+/* Opens a file for reading its records. Returns KL_E_CORRUPT if it is missing. The caller frees *ret with
+ * kl_backup_in_free. */
 enum kl_rc kl_backup_in_new(struct kl_backup *b, uint32_t number, struct kl_backup_in **ret, struct kl_err *err);
-/* The next one, until the call after. KL_E_END: that was all, and it was what the list says. */
+/* Reads the next record, which is valid until the next call. At the end of the file, returns KL_E_END if the checksum
+ * matches the manifest, and KL_E_CORRUPT otherwise. */
 enum kl_rc kl_backup_next(struct kl_backup_in *in, struct kl_slice *ret, struct kl_err *err);
-void kl_backup_in_free(struct kl_backup_in *in); /* accepts NULL */
+void kl_backup_in_free(struct kl_backup_in *in); /* Closes the file and frees the reader. Accepts NULL. */
 
 #endif

@@ -1,6 +1,6 @@
-/* Files of a backup: written and then read back from the disk, verified, read.
+/* Writes, verifies and reads the files of a backup. Each file is read back from disk after it is written.
  *
- * A file of records is a sequence of: length u32 le | bytes. */
+ * Each record in a file is a little-endian u32 length followed by that many bytes. */
 #include "engine/backup/folder_internal.h"
 
 #include <errno.h>
@@ -27,11 +27,11 @@ enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err) {
     if (kl_fault("backup.sync")) {
         return kl_backup__io("sync", path, EIO, err);
     }
-    /* some file systems do not know fsync of a folder, and need none */
+    /* EINVAL means that the file system does not support or need fsync on a directory. */
     return fsync(fd) == 0 || errno == EINVAL ? KL_OK : kl_backup__io("sync", path, errno, err);
 }
 
-/* ---- checking ---- */
+/* ---- verification ---- */
 
 int kl_backup__open_plain(int folder, const char *name) {
     struct stat st;
@@ -44,7 +44,7 @@ int kl_backup__open_plain(int folder, const char *name) {
     return fd;
 }
 
-/* All of the file, from the disk. */
+/* Reads a file to its end, and returns its size in *ret_bytes and its XXH3 checksum in *ret. */
 static enum kl_rc hash_file(int fd, const _Atomic bool *stop, uint64_t *ret_bytes, uint64_t *ret, struct kl_err *err) {
     char *room = kl_xmalloc(BUFFER_BYTES);
     XXH3_state_t *state = XXH3_createState();
@@ -68,6 +68,7 @@ static enum kl_rc hash_file(int fd, const _Atomic bool *stop, uint64_t *ret_byte
     return n == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%s", strerror(code));
 }
 
+/* Returns KL_E_CORRUPT unless the open file has the size and checksum in `want`. */
 static enum kl_rc compare_checksum(const struct kl_backup *b, uint32_t number, int fd,
     const struct kl_backup__entry *want, const _Atomic bool *stop, struct kl_err *err) {
     uint64_t bytes = 0, checksum = 0;
@@ -96,7 +97,7 @@ enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *
     return KL_OK;
 }
 
-/* Numbers come from what the backup says of itself. */
+/* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
 static enum kl_rc need_number(const struct kl_backup *b, uint32_t number, struct kl_err *err) {
     return number > 0 && number <= b->n_files
                ? KL_OK
@@ -132,7 +133,7 @@ enum kl_rc kl_backup_keep(struct kl_backup *b, uint32_t number, uint64_t bytes, 
     KL_TRY(kl_backup_open_file(b, number, &fd, err));
     enum kl_rc rc = kl_backup__sync(fd, b->path, err);
     if (rc == KL_OK) {
-        posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* what is compared comes from the disk */
+        posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* drop the cached pages, so that the check reads from disk */
         *f = (struct kl_backup__entry){bytes, checksum, true};
         rc = compare_checksum(b, number, fd, f, NULL, err);
     }
@@ -234,9 +235,9 @@ struct kl_backup_in {
     struct kl_backup *backup;
     uint32_t number;
     int fd;
-    uint64_t left; /* bytes that are not read yet, as the list says */
+    uint64_t left; /* number of bytes still to be read, according to the manifest */
     XXH3_state_t *state;
-    struct kl_buf room; /* what was read and not given out: from `at` on */
+    struct kl_buf room; /* read buffer; the bytes from `at` on have not been returned yet */
     size_t at;
 };
 
@@ -261,7 +262,7 @@ static enum kl_rc fail_damaged(const struct kl_backup_in *in, struct kl_err *err
         in->backup->path, KL_BACKUP__DATA, in->number);
 }
 
-/* Until n bytes are there, or the file ends. */
+/* Reads until the buffer has `n` unconsumed bytes, or until the end of the file. */
 static enum kl_rc fill_buffer(struct kl_backup_in *in, size_t n, struct kl_err *err) {
     struct kl_buf *b = &in->room;
     if (b->len - in->at >= n) {

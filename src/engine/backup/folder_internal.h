@@ -1,4 +1,4 @@
-/* What the files folder*.c share. */
+/* Internal declarations shared by directory*.c and manifest.c. */
 #ifndef KL_ENGINE_BACKUP_FOLDER_INTERNAL_H
 #define KL_ENGINE_BACKUP_FOLDER_INTERNAL_H
 
@@ -7,7 +7,7 @@
 #define KL_BACKUP__LIST "backup.json"
 #define KL_BACKUP__PARTIAL "backup.json.partial"
 #define KL_BACKUP__DATA "data"
-#define KL_BACKUP__LOG "log" /* in it: see log_folder.h */
+#define KL_BACKUP__LOG "log" /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
 #define KL_BACKUP__NAME_BYTES 16
 
 struct kl_backup__entry {
@@ -15,38 +15,44 @@ struct kl_backup__entry {
     bool there;
 };
 struct kl_backup {
-    char path[KL_BACKUP_PATH_MAX]; /* for messages */
-    uint16_t node;                 /* of the server that its files are fetched from; 0: none */
-    int folder, data;              /* open folders; -1: not yet */
-    int partial;                   /* the locked file of a backup that is being written, or -1 */
+    char path[KL_BACKUP_PATH_MAX]; /* the backup's location, for use in messages */
+    uint16_t node;                 /* the node from which the files are fetched; 0 if they are not on another node */
+    int folder, data; /* descriptors of the backup's directory and of its data subdirectory; -1 until opened */
+    int partial;      /* locked descriptor of backup.json.partial while the backup is being written; otherwise -1 */
     struct kl_backup__entry *files;
     size_t n_files, cap_files;
     struct kl_backup_about about;
-    struct kl_arena arena; /* texts of about */
+    struct kl_arena arena; /* owns the strings and arrays in `info` */
 };
 
-/* "cannot <doing> <path>: <why>"; code is an errno. */
+/* Sets the error "cannot <action> <path>: <reason>" for the errno value `code`, and returns the matching result
+ * code. */
 enum kl_rc kl_backup__io(const char *doing, const char *path, int code, struct kl_err *err);
 
-/* ---- folder_path.c ---- */
+/* ---- directory_path.c ---- */
+/* Copies an absolute path to `ret`, or resolves a relative one with kl_backup_path. */
 enum kl_rc kl_backup__absolute(
     const struct kl_backup_rules *r, const char *path, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
-/* Opens the folder of an absolute path. make: it and those above it are made where they are missing. KL_E_NOT_FOUND. */
+/* Opens the directory at an absolute path, enforcing the rules. If `create` is set, missing directories are created.
+ * Otherwise, returns KL_E_NOT_FOUND if one is missing. The caller closes *ret_fd. */
 enum kl_rc kl_backup__walk(
     const struct kl_backup_rules *r, const char *path, bool make, int *ret_fd, struct kl_err *err);
 
-/* ---- folder.c ---- */
-/* Whether the folder is empty, but for what an interrupted backup left. KL_E_EXISTS. */
+/* ---- directory.c ---- */
+/* Checks that a directory is empty except for leftovers of an interrupted backup. Returns KL_E_EXISTS if it is not. */
 enum kl_rc kl_backup__check_free(int folder, const char *path, struct kl_err *err);
 
 /* ---- folder_file.c ---- */
-/* -1: there is none, or it is no plain file. A pipe would wait for its writer for ever. */
+/* Opens a regular file for reading. Returns -1 and sets errno if it is missing or has another type, because reading a
+ * pipe could block forever. */
 int kl_backup__open_plain(int folder, const char *name);
+/* Syncs a file or directory to disk. `path` is used only in the error message. */
 enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err);
 
-/* ---- folder_list.c: backup.json ---- */
+/* ---- manifest.c: backup.json ---- */
+/* Appends the manifest for the backup's files and `info` to `out`. The caller checks out->failed. */
 void kl_backup__list_encode(const struct kl_backup *b, const struct kl_backup_about *about, struct kl_buf *out);
-/* Fills files and about. */
+/* Parses a manifest into b->files and b->info. Returns KL_E_CORRUPT, or KL_E_UNSUPPORTED if its format is too new. */
 enum kl_rc kl_backup__list_decode(struct kl_backup *b, struct kl_slice text, struct kl_err *err);
 
 #endif

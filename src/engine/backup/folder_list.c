@@ -1,17 +1,17 @@
-/* backup.json, version 3:
+/* Encodes and decodes the manifest of a backup, backup.json. Format version 3 is:
  *
  *   { "format": 3, "server_version": "0.1.0",
  *     "taken_at": "2026-01-31T12:00:00.000000Z", "taken_us": 1769860800000000,
- *     "only": null,                    or the one namespace that was asked for
- *     "users": "acme-%",               only from BACKUP USER
- *     "holds": ["app", "default"],     namespaces
- *     "job": "BK-0123456789ab",        that made it; may be missing
- *     "position": 1234, "ids": [7, 9],    see struct kl_backup_about; may be missing
- *     "log": 5678,                     the same; only a cluster writes it
+ *     "only": null,                    or the single namespace that was backed up
+ *     "users": "acme-%",               written only by BACKUP USER
+ *     "holds": ["app", "default"],     the namespaces in the backup
+ *     "job": "BK-0123456789ab",        the job that created the backup; optional
+ *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
+ *     "log": 5678,                     id of the cluster's log; written only in a cluster
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
- *     "xxh3": "0123456789abcdef" }     of all bytes before this member
+ *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
  *
- * The last member and what follows it have a fixed length, so that it is found from the end. */
+ * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
 #include "engine/backup/folder_internal.h"
 #include "base/json.h"
 
@@ -23,8 +23,8 @@
 
 #define FORMAT 3
 #define WITHOUT_USER_RECORDS 2
-#define OLDEST 1      /* nor with schedules of backups */
-#define TAIL_BYTES 29 /* "xxh3": "0123456789abcdef"\n}\n */
+#define OLDEST 1      /* oldest readable format, which has neither user records nor backup schedules */
+#define TAIL_BYTES 29 /* length of the trailer: "xxh3": "0123456789abcdef"\n}\n */
 #define NAMESPACES_MAX 1000000
 #define IDS_MAX 10000000
 
@@ -82,8 +82,9 @@ void kl_backup__list_encode(const struct kl_backup *b, const struct kl_backup_ab
     }
 }
 
-/* ---- in ---- */
+/* ---- decoding ---- */
 
+/* Parses the manifest's "files" array into b->files. Returns false if it is invalid. */
 static bool read_files(struct kl_backup *b, struct kl_slice files) {
     int64_t n = kl_json_length(files);
     struct kl_json_walk w;
@@ -109,7 +110,7 @@ static bool read_files(struct kl_backup *b, struct kl_slice files) {
     return true;
 }
 
-/* Without them the backup is good, but has no log. */
+/* Parses the optional members "position", "ids" and "log". A backup without them is valid, but cannot have a log. */
 static void read_position(struct kl_backup *b, struct kl_slice list) {
     struct kl_slice all = kl_json_member(list, KL_S("ids")), key, id;
     int64_t n = kl_json_length(all), position, log_id;
@@ -120,7 +121,8 @@ static void read_position(struct kl_backup *b, struct kl_slice list) {
     }
     uint32_t *ids = KL_ARENA_ARRAY(&b->arena, uint32_t, (size_t)n + 1);
     for (size_t i = 0; ids != NULL && kl_json_next(&w, &key, &id); i++) {
-        ids[i] = (uint32_t)strtoul(id.ptr, NULL, 10); /* what follows it is no digit */
+        /* the number is followed by a non-digit, so it needs no terminator */
+        ids[i] = (uint32_t)strtoul(id.ptr, NULL, 10);
     }
     b->about.position = ids != NULL ? (uint64_t)position : 0;
     b->about.log_id = kl_json_int(list, "log", &log_id) ? log_id : 0;
@@ -128,6 +130,7 @@ static void read_position(struct kl_backup *b, struct kl_slice list) {
     b->about.n_ids = (size_t)n;
 }
 
+/* Parses the manifest's descriptive members into b->info. Returns false if a required one is missing or invalid. */
 static bool read_about(struct kl_backup *b, struct kl_slice list) {
     struct kl_slice holds = kl_json_member(list, KL_S("holds")), key, name;
     struct kl_backup_about *a = &b->about;

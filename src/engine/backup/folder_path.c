@@ -1,5 +1,5 @@
-/* Which folders backups may be in. The text of a path is checked first; then its parts are opened
- * one by one, so that what was checked is what is used, whoever moves things about meanwhile. */
+/* Enforces the rules on where backups may be stored. A path is first checked as a string. Its components are then
+ * opened and checked one at a time, so that a concurrent rename cannot substitute a directory that was not checked. */
 #include "engine/backup/folder_internal.h"
 
 #include <errno.h>
@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* What another path would mend is the caller's mistake. */
+/* Maps an errno value to a result code. Errors that a different path would avoid count as client errors. */
 static enum kl_rc code_of(int code) {
     switch (code) {
     case ENOENT:
@@ -35,7 +35,7 @@ enum kl_rc kl_backup__io(const char *doing, const char *path, int code, struct k
     return code_of(code);
 }
 
-/* ---- the text ---- */
+/* ---- path normalization ---- */
 
 static bool next_part(struct kl_slice *rest, struct kl_slice *ret) {
     while (rest->len > 0 && rest->ptr[0] == '/') {
@@ -102,15 +102,15 @@ enum kl_rc kl_backup__absolute(
     return KL_OK;
 }
 
-/* ---- the way there ---- */
+/* ---- opening a path ---- */
 
 static bool is_same_directory(const struct stat *here, const char *path) {
     struct stat st;
     return path != NULL && stat(path, &st) == 0 && st.st_dev == here->st_dev && st.st_ino == here->st_ino;
 }
 
-/* Fails if the directory `fd` is the data directory or a closed one. A closed directory is accepted if it is
- * `above_base`, which means that the path continues into the base that the operator chose. */
+/* Fails if the directory `fd` is the data directory or a forbidden one. A forbidden directory is accepted if
+ * `above_base` is set, which means that the path continues into the base directory that the operator chose. */
 static enum kl_rc check_open(
     const struct kl_backup_rules *r, int fd, const char *path, bool above_base, struct kl_err *err) {
     struct stat here;
@@ -140,7 +140,7 @@ static enum kl_rc cannot_enter(int at, const char *name, const char *path, struc
     return kl_backup__io("enter", path, code, err);
 }
 
-/* A new folder, that a power cut does not take back. */
+/* Creates a directory unless it exists, and syncs its parent so that it survives a power failure. */
 static enum kl_rc make_folder(int at, const char *name, const char *path, struct kl_err *err) {
     if (mkdirat(at, name, 0700) != 0) {
         return errno == EEXIST ? KL_OK : kl_backup__io("make folder", path, errno, err);
@@ -154,7 +154,7 @@ static enum kl_rc make_folder(int at, const char *name, const char *path, struct
     return rc;
 }
 
-/* One step down from `at`, which is closed. */
+/* Opens the subdirectory `name` of `at`, creating it first if `create` is set. Always closes `at`. */
 static enum kl_rc enter_folder(int at, const char *name, const char *path, bool make, int *ret_fd, struct kl_err *err) {
     enum kl_rc rc = make ? make_folder(at, name, path, err) : KL_OK;
     if (rc == KL_OK) {
@@ -171,7 +171,8 @@ static bool is_within(const char *path, const char *directory) {
     return strncmp(path, directory, n) == 0 && (path[n] == '/' || path[n] == '\0');
 }
 
-/* As far as there are folders, or with `make` to the end. ret_whole: that was the end. */
+/* Opens and checks each component of an absolute path, and sets *ret_fd to the deepest directory that exists. If
+ * `create` is set, missing directories are created. Sets *ret_complete to true if the end of the path was reached. */
 static enum kl_rc walk_path(
     const struct kl_backup_rules *r, const char *path, bool make, int *ret_fd, bool *ret_whole, struct kl_err *err) {
     char so_far[KL_BACKUP_PATH_MAX] = "", name[KL_BACKUP_PATH_MAX];

@@ -1,5 +1,5 @@
-/* Files of a backup's log: log_folder.h. Those that lie at another server are fetched into a temporary folder when they
- * are read. */
+/* Reads and writes the files of a backup's log (see log_dir.h). Files on another node are downloaded to a temporary
+ * directory when they are read. */
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/log_folder.h"
 #include "engine/backup/peer.h"
@@ -15,17 +15,18 @@
 
 #define RECORD_HEAD 12
 #define SUM_BYTES 8
-#define PART_BYTES ((size_t)16 << 20) /* that are read at once */
+#define PART_BYTES ((size_t)16 << 20) /* number of bytes that are read at a time */
 
 struct kl__log_folder {
     struct kl_engine *engine;
     struct kl_until until;
-    char prefix[KL_BACKUP_PATH_MAX + 16]; /* of the files' objects */
+    char prefix[KL_BACKUP_PATH_MAX + 16]; /* prefix of the log's object paths in `blob` */
     struct kl_blob *blob;
-    struct kl__open_storage *storage; /* whose blob it is; NULL: its own */
-    struct kl_backup *backup;         /* of this machine */
-    struct kl__peer_backup peer;      /* node 0: it is at no other server */
-    char *location, *fetched;         /* of such a one: for `peer`; the folder that `blob` is */
+    struct kl__open_storage *storage; /* the storage that owns `blob`; NULL if this object owns it */
+    struct kl_backup *backup;         /* the opened backup if it is local, otherwise NULL */
+    struct kl__peer_backup peer;      /* the node that stores the backup; peer.node is 0 if it is not on another node */
+    /* for a backup on another node: the location that `peer` refers to, and the download directory that backs `blob` */
+    char *location, *fetched;
 };
 
 /* ---- open ---- */
@@ -38,7 +39,8 @@ static enum kl_rc open_in_storage(struct kl__log_folder *f, const char *location
     return KL_OK;
 }
 
-/* By the folder that is open, so that nobody can put another in its place. */
+/* Opens the log of a local backup through the descriptor of its data directory, so that the directory cannot be
+ * replaced after it was checked. */
 static enum kl_rc open_here(
     struct kl__log_folder *f, const struct kl_backup_rules *rules, const char *location, struct kl_err *err) {
     char base[64];
@@ -100,7 +102,7 @@ struct kl_blob *kl__log_folder_blob(const struct kl__log_folder *f) {
     return f->blob;
 }
 
-/* The object is in f->blob afterwards, if the log has it. */
+/* Downloads an object into f->blob if the log is on another node and the object has not been downloaded yet. */
 static enum kl_rc need_object(struct kl__log_folder *f, const char *path, struct kl_err *err) {
     uint64_t bytes;
     if (f->peer.node == 0 || kl_blob_size(f->blob, path, &bytes, &f->until, err) == KL_OK) {
@@ -200,7 +202,7 @@ struct object {
     const char *path;
 };
 
-/* By way of a file of this machine. */
+/* Copies an object between two blob stores through a local temporary file. */
 static enum kl_rc copy_object(
     struct kl__log_folder *f, const struct object *from, const struct object *to, struct kl_err *err) {
     kl_autofree char *file = kl__log_temp_path(f->engine);
@@ -212,6 +214,8 @@ static enum kl_rc copy_object(
     return rc;
 }
 
+/* Copies a file's content from its storage to the log. If `to_storage` is set, copies it from the log to the storage
+ * instead, and replicates it. */
 static enum kl_rc copy_content(struct kl__log_folder *f, const struct kl_file *file, bool back, struct kl_err *err) {
     kl_autofree char *kept = path_of_content(f, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
@@ -250,7 +254,8 @@ void kl__log_record(struct kl_buf *out, uint64_t next, struct kl_slice entry) {
     }
 }
 
-/* Those that are whole at the beginning of `all`, which moves on. *at: the position of the first one. */
+/* Verifies and visits the complete records at the start of *all, and advances *all past them. *at is the log position
+ * of the first record, and is advanced too. */
 static enum kl_rc take_records(const struct kl__log_file *file, uint64_t *at, struct kl_slice *all,
     kl__visit_entry *visit, void *ctx, struct kl_err *err) {
     for (;;) {
@@ -272,7 +277,7 @@ static enum kl_rc take_records(const struct kl__log_file *file, uint64_t *at, st
     }
 }
 
-/* Part by part: a file is as large as its last commit makes it. */
+/* Reads the file in parts, because a large final commit can make it arbitrarily large. */
 enum kl_rc kl__log_each(
     struct kl__log_folder *f, const struct kl__log_file *file, kl__visit_entry *visit, void *ctx, struct kl_err *err) {
     kl_autofree char *path = path_of(f, file);

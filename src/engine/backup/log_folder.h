@@ -1,52 +1,62 @@
-/* The log of a backup: what was committed from its moment on, until the next backup of its schedule. It lies with the
- * backup, in data/log/, and goes with it.
+/* The log of a backup, which contains the commits from the backup's snapshot until the next backup of the same
+ * schedule. It is stored in the backup's data/log/ directory, and is removed with the backup.
  *
- *   <first position>-<next position>-<microseconds since 1970>.log    each 20 digits; it has all that was committed
- *                                                                     before that time
+ *   <first position>-<next position>-<microseconds since 1970>.log    each number has 20 digits; the log is
+ *                                                                     complete up to that time
+ *   files/<SHA-256>    contents of files that were added to FILE columns since the backup
  *
- * A file is records, integers little-endian:
- *   u32 length of the entry | u64 position of the next one | entry (log/entry.c) | u64 XXH3 of all before it
+ * A log file is a sequence of records with little-endian integers:
+ *   u32 entry length | u64 position of the next entry | entry (log/entry.c) | u64 XXH3 of the preceding fields
  *
- *   files/<SHA-256>    contents of files of FILE columns that came since the backup
- *
- * Positions are those of the store's log; in a cluster they are indexes of its log, and so the same at every leader. A
- * file begins where the one before it ends, or before that: after a write that may have failed, the next file has its
- * commits once more. The first one begins at the backup's position, or
- * before it. Everything here blocks. */
+ * On a single server, positions refer to the store's log. In a cluster, they are indexes in the cluster's log, so they
+ * are the same on every leader. A file starts where the previous one ends, or earlier: after a write that may have
+ * failed, the next file repeats its commits. The first file starts at or before the backup's position. These functions
+ * do blocking I/O. */
 #ifndef KL_ENGINE_BACKUP_LOG_FOLDER_H
 #define KL_ENGINE_BACKUP_LOG_FOLDER_H
 
 #include "engine/backup/backup.h"
 
-struct kl__log_folder; /* of a backup on this machine, in a storage, or at another server */
+struct kl__log_folder; /* the log directory of a backup that is local, in a storage, or on another node */
 struct kl__log_place {
     const struct kl_backup_rules *rules;
     const char *location;
-    uint16_t node; /* as in struct kl__backup_listed */
+    uint16_t node; /* the other node that stores the backup; 0 if this node can access it directly */
 };
+/* Opens the log directory of a backup, and creates it if a local backup has none. `until` limits all later operations
+ * on it. The caller closes *ret with kl__log_dir_close. */
 enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl__log_place *place, struct kl_until until,
     struct kl__log_folder **ret, struct kl_err *err);
-void kl__log_folder_close(struct kl__log_folder *f);                 /* accepts NULL */
-struct kl_blob *kl__log_folder_blob(const struct kl__log_folder *f); /* the files of one on this machine, by name */
-char *kl__log_temp_path(const struct kl_engine *e);                  /* for a file on its way; freed by the caller */
+/* Closes the log directory and removes any downloaded copies. Accepts NULL. */
+void kl__log_folder_close(struct kl__log_folder *f);
+/* Returns the blob store through which the files of a local log are accessed by name. `f` owns it. */
+struct kl_blob *kl__log_folder_blob(const struct kl__log_folder *f);
+/* Returns a new path for a temporary file that is being transferred. The caller frees it. */
+char *kl__log_temp_path(const struct kl_engine *e);
 
 struct kl__log_file {
     uint64_t first, next;
     int64_t until_us;
-    uint64_t from; /* what was committed before it is in the files before this one, or in the backup */
+    uint64_t from; /* commits before this position are already in earlier files or in the backup */
 };
+/* Stores `records`, which kl__log_encode_record produced, as a new log file that is named after `file`. */
 enum kl_rc kl__log_put(
     struct kl__log_folder *f, const struct kl__log_file *file, struct kl_slice records, struct kl_err *err);
-/* In order, from the one that has `position` on, as far as they follow one another. Freed by the caller. */
+/* Lists the log files in order, from the one that contains `position` up to the first gap. The caller frees *ret. */
 enum kl_rc kl__log_files(
     struct kl__log_folder *f, uint64_t position, struct kl__log_file **ret, size_t *ret_n, struct kl_err *err);
-/* The content of a file of a FILE column, as long as its storage has it. */
+/* Copies the content of a file in a FILE column into the log, unless the log already has it. Returns KL_OK without
+ * copying if the content is no longer in its storage. */
 enum kl_rc kl__log_keep_file(struct kl__log_folder *f, const struct kl_file *file, struct kl_err *err);
-/* Back into a storage, under another path. KL_E_NOT_FOUND: it was gone before it could be kept. */
+/* Copies a file's content from the log to the storage and path in `file`. Returns KL_E_NOT_FOUND if the content was
+ * deleted before the log could copy it. */
 enum kl_rc kl__log_bring_file(struct kl__log_folder *f, const struct kl_file *file, struct kl_err *err);
+/* Appends a checksummed record for a log entry to `out`. `next` is the position of the following entry. */
 void kl__log_record(struct kl_buf *out, uint64_t next, struct kl_slice entry);
-/* Each entry of a file from kl__log_files. Stops at the first code that is not KL_OK. KL_E_CORRUPT. */
+/* Callback that receives one log entry, which is valid only during the call. */
 typedef enum kl_rc kl__visit_entry(void *ctx, struct kl_slice entry, struct kl_err *err);
+/* Calls `visit` for each entry of a file from kl__log_files, skipping entries before file->from. Stops at the first
+ * result other than KL_OK and returns it. Returns KL_E_CORRUPT if the file is corrupt or truncated. */
 enum kl_rc kl__log_each(
     struct kl__log_folder *f, const struct kl__log_file *file, kl__visit_entry *visit, void *ctx, struct kl_err *err);
 

@@ -1,15 +1,16 @@
-/* Backup schedules WITH LOG: what is committed goes to the newest backup of each, in files that end after a minute or
- * 16 MiB.
+/* Log archiving for backup schedules WITH LOG. Commits are copied to the log of each schedule's newest backup, in files
+ * that are closed after one minute or 16 MiB.
  *
- * A thread of its own looks once a second. The store keeps its log from where the slowest reader has come to, and all
- * of it while a backup is being made: that one's log begins at its snapshot, and is read when it is whole. After a
- * restart a reader goes on behind the last file that lies with the backup.
+ * A dedicated thread makes a pass over the schedules once a second. The store retains its log from the position of the
+ * slowest reader. While a backup is in progress, the store retains its whole log, because the new backup's log starts
+ * at its snapshot and is only written once the backup is complete. After a restart, a reader resumes after the last log
+ * file that is stored with the backup.
  *
- * The log cannot go on after a gap: where the store had to let go of what was not read, and after a restore, whose
- * archived rows are in no log. Then the schedule makes a new backup at once.
+ * A log cannot continue after a gap. A gap occurs if the store had to discard commits that were not read yet, or after
+ * a restore that added archived rows, which no log contains. The schedule then starts a new backup immediately.
  *
- * In a cluster the leader reads the cluster's log, which all members keep. A new leader goes on like a server after a
- * restart, also when the backup lies at another server (peer.h). When that one stays away, a new backup is made. */
+ * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
+ * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started. */
 #include "cluster/history.h"
 #include "engine/backup/log_folder.h"
 #include "engine/backup/restore.h"
@@ -23,29 +24,32 @@
 #define RECORDS_BYTES ((size_t)64 << 20)
 #define FILE_BYTES ((size_t)16 << 20)
 #define FILE_NS (60 * INT64_C(1000000000))
-#define AWAY_NS (60 * INT64_C(1000000000)) /* that a cluster waits for the place of a log */
-#define END_NS (5 * INT64_C(1000000000))   /* for all of them, when the server stops */
+/* how long a cluster waits for an unreachable log location before it starts a new backup */
+#define AWAY_NS (60 * INT64_C(1000000000))
+#define END_NS (5 * INT64_C(1000000000)) /* time limit for flushing all logs at shutdown */
 
 struct reader {
     struct reader *next;
     char *schedule;
-    int64_t created_us; /* of the schedule */
+    int64_t created_us; /* creation time of the schedule, which distinguishes schedules with the same name */
     char location[KL_BACKUP_PATH_MAX];
-    uint16_t node;         /* see struct kl__backup_listed */
-    struct kl_tail *tail;  /* of a single server's log; or NULL */
-    uint64_t index;        /* of the next entry of a cluster's log; or 0 */
-    int64_t read_us;       /* in a cluster: all that was committed before it has been read */
-    struct kl_buf records; /* of the file that comes next */
-    uint64_t first;        /* position where that begins */
+    uint16_t node;         /* the other node that stores the backup, or 0; see struct kl__backup_summary */
+    struct kl_tail *tail;  /* cursor in the store's log on a single server; otherwise NULL */
+    uint64_t index;        /* index of the next entry to read from the cluster's log; 0 if that log is not being read */
+    int64_t read_us;       /* in a cluster, all commits before this time have been read */
+    struct kl_buf records; /* buffered records of the next log file */
+    uint64_t first;        /* log position at which the next file starts */
     int64_t since_ns;
-    int64_t failing_ns;  /* since when; 0: it works */
-    int64_t given_up_us; /* the moment of the last backup that a new one was asked for in place of */
-    bool is_due;         /* the file ends without waiting for its time */
+    int64_t failing_ns; /* monotonic time at which the current series of failures began; 0 if the last pass succeeded */
+    int64_t given_up_us; /* start time of the last backup whose log was abandoned in favor of a new backup */
+    bool is_due;         /* write the next file without waiting for FILE_NS to pass */
     bool seen;
 };
 struct kl__log_readers {
     struct reader *all;
-    int64_t first_id; /* the engine's, which changes with each lead: other leaders have written meanwhile */
+    /* the engine's first_id at the last pass; it changes with each leadership term, and then other leaders may have
+     * extended the logs */
+    int64_t first_id;
     _Atomic bool looking;
     struct kl_task task;
     struct kl_engine *engine;
@@ -53,11 +57,11 @@ struct kl__log_readers {
 struct look {
     struct kl_engine *engine;
     struct kl__backup_location *location;
-    const struct kl_backup_rules *rules; /* of the place; NULL: no schedule has needed them yet */
-    bool closes;                         /* all files end now */
+    const struct kl_backup_rules *rules; /* rules for backup paths; NULL until a schedule needs them */
+    bool closes;                         /* write the pending file of every reader in this pass */
     struct kl_until until;
-    struct kl__log_folder *folder; /* of the reader under way, once it needs it; or NULL */
-    uint64_t kept;                 /* position from which on the store keeps its log; UINT64_MAX: none of it */
+    struct kl__log_folder *folder; /* log directory of the current reader; NULL until it is needed */
+    uint64_t kept; /* position from which the log must be retained; UINT64_MAX if none of it is needed */
 };
 
 /* ---- one reader ---- */
@@ -80,14 +84,15 @@ static void reader_free(struct reader *r) {
     free(r);
 }
 
-/* Until then everything is with the backups. */
+/* Records that the schedule's log is complete up to the time `us`. */
 static void note_until(struct kl_engine *e, const struct reader *r, int64_t us) {
     pthread_mutex_lock(&e->logged_lock);
     kl_map_put(&e->logged, kl_slice_str(r->schedule), (void *)(intptr_t)us);
     pthread_mutex_unlock(&e->logged_lock);
 }
 
-/* Behind what lies with the backup already. KL_E_END: its positions are those of another log. */
+/* Positions the reader after the last log file of the backup at `location`. Returns KL_E_END if the backup's positions
+ * refer to a different log. */
 static enum kl_rc reader_start(struct look *l, struct reader *r, const char *location, struct kl_err *err) {
     struct kl__log_folder *folder;
     struct kl__log_file *files;
@@ -120,13 +125,15 @@ static enum kl_rc reader_start(struct look *l, struct reader *r, const char *loc
     return KL_OK;
 }
 
-/* What a restore has loaded is in files that no entry has. */
+/* Returns true if the operation completes a restore that added segment files. The log cannot continue then, because no
+ * entry contains those files. */
 static bool ends_log(const struct kl_op *op) {
     return op->cf == KL_CF_META && op->kind == KL_OP_PUT && kl_slice_starts_with(op->key, KL__RESTORED_KEY) &&
            kl_slice_eq(op->value, KL__RESTORED_FILES);
 }
 
-/* An erasure waits until a cluster's log has lost the user's rows, and so for the file that has them. */
+/* Returns true if the operation changes an erasure record. An erasure waits until the user's rows have left the
+ * cluster's log, which requires the pending log file to be written first. */
 static bool is_erasure(const struct kl_op *op) {
     return op->cf == KL_CF_META && op->key.len > 0 && op->key.ptr[0] == KL_META_ERASURE;
 }
@@ -136,7 +143,7 @@ static enum kl_rc open_folder(struct look *l, const struct reader *r, struct kl_
     return l->folder != NULL ? KL_OK : kl__log_folder_open(l->engine, &place, l->until, &l->folder, err);
 }
 
-/* The record of a file that a row names. op: of an entry. */
+/* If the operation stores the record of a file that a row references, copies that file's content into the log. */
 static enum kl_rc keep_file(struct look *l, const struct reader *r, const struct kl_op *op, struct kl_err *err) {
     struct kl_file file;
     if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || !kl_file_is_record(op->key) ||
@@ -148,7 +155,8 @@ static enum kl_rc keep_file(struct look *l, const struct reader *r, const struct
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
 }
 
-/* next: the position behind it. */
+/* Appends a log entry to the reader's pending file, and saves the file contents that it references. `next` is the
+ * position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore that ends the log. */
 static enum kl_rc keep_entry(
     struct look *l, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
     struct kl_entry e;
@@ -168,7 +176,7 @@ static enum kl_rc keep_entry(
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
-/* Of a cluster; those without bytes are its own. */
+/* Reads the next batch of entries from the cluster's log. Skips empty entries, which are internal to the cluster. */
 static enum kl_rc read_entries(struct look *l, struct reader *r, struct kl_err *err) {
     struct kl_log_entry *entries[KL_CLUSTER_READ_MAX];
     size_t n = 0;
@@ -181,7 +189,7 @@ static enum kl_rc read_entries(struct look *l, struct reader *r, struct kl_err *
     return rc;
 }
 
-/* Of a single server. */
+/* Reads the next commit from the store's log on a single server, using `entry` as a scratch buffer. */
 static enum kl_rc read_commit(struct look *l, struct reader *r, struct kl_buf *entry, struct kl_err *err) {
     struct kl_entry_writer w;
     struct kl_op op;
@@ -220,17 +228,20 @@ static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, s
     return KL_OK;
 }
 
-/* All that is there, in as many files as it takes. KL_E_NOT_FOUND: there is a gap. */
+/* Reads all available commits, and writes each log file that is full or due. Returns KL_E_NOT_FOUND if the log has a
+ * gap. */
 static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) {
     for (;;) {
-        int64_t now_us = kl_clock_wall_us(); /* before it reads: then all that is older is in the file */
-        bool has_all = l->engine->cluster == NULL || kl_cluster_may_read(l->engine->cluster); /* nobody else leads */
+        int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
+        /* with a lease, no other node can be the leader */
+        bool has_all = l->engine->cluster == NULL || kl_cluster_may_read(l->engine->cluster);
         enum kl_rc rc = read_file(l, r, err);
         if (l->engine->cluster != NULL) {
             now_us = r->read_us = has_all && rc == KL_E_END ? KL_MAX(r->read_us, now_us) : r->read_us;
         }
         bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
-        if (rc != KL_OK && rc != KL_E_END) { /* the commit under way is not in the file: it is read again */
+        if (rc != KL_OK && rc != KL_E_END) {
+            /* discard the pending file, which lacks the failed commit, and start over in the next pass */
             r->location[0] = '\0';
             reader_stop(r);
             return rc;
@@ -238,7 +249,8 @@ static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) 
         if (full || l->closes || (old && r->records.len > 0)) {
             rc = put_file(l, r, now_us, err);
             if (rc != KL_OK) {
-                return rc == KL_E_NOT_FOUND ? KL_E_IO : rc; /* the backup's folder, not the log */
+                /* the backup's directory is missing, which is not a gap in the log */
+                return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
             }
         }
         if (r->records.len == 0) {
@@ -250,7 +262,7 @@ static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) 
     }
 }
 
-/* ---- all of them ---- */
+/* ---- all readers ---- */
 
 static struct reader *find_reader(struct kl__log_readers *all, const struct kl_backup_schedule *s) {
     for (struct reader *r = all->all; r != NULL; r = r->next) {
@@ -275,6 +287,7 @@ static enum kl_rc begin_anew(struct look *l, struct reader *r, const struct kl_b
     return KL_OK;
 }
 
+/* Copies new commits to the log of the schedule's newest backup. Requests a new backup if that log cannot continue. */
 static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
     char location[KL_BACKUP_PATH_MAX];
     if (l->rules == NULL) {
@@ -291,11 +304,13 @@ static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backu
         return rc;
     }
     KL_TRY(begin_anew(l, r, s, err));
-    snprintf(r->location, sizeof(r->location), "%s", location); /* it is not read again */
+    /* prevents the reader from starting on this backup again */
+    snprintf(r->location, sizeof(r->location), "%s", location);
     return KL_OK;
 }
 
-/* UINT64_MAX: none. A cluster holds nothing for backups that keep failing: erasures wait for its log to go. */
+/* Returns the first log position that the reader still needs, or UINT64_MAX if it needs none. A cluster does not retain
+ * its log for backups that keep failing, because erasures wait for that log to be compacted. */
 static uint64_t first_needed(const struct look *l, const struct reader *r, const struct kl_backup_schedule *s) {
     bool in_vain = l->engine->cluster != NULL && s->failures > 0 && r->given_up_us == s->success_us;
     if (s->run_us == 0 && in_vain) {
@@ -305,6 +320,8 @@ static uint64_t first_needed(const struct look *l, const struct reader *r, const
     return waits ? 0 : has_log(r) ? r->first : UINT64_MAX;
 }
 
+/* Advances the log of one active schedule WITH LOG, and lowers p->retain_from to the position that it needs. Errors are
+ * logged and retried in the next pass. */
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct look *l = ctx;
     struct kl_err why;
@@ -316,13 +333,15 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     kl_err_clear(&why);
     (void)err;
     enum kl_rc rc = s->success_us != 0 ? follow(l, r, s, &why) : KL_OK;
-    if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) { /* once: it is tried every second */
+    if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) {
+        /* log only the first failure, because the pass is repeated every second */
         kl_log_warn(TARGET, "backup schedule %s: its log waits: %s", r->schedule, why.msg);
     }
-    bool goes_on = r->failing_ns != 0 && s->run_us == 0; /* the next backup's log gets as much time */
+    /* a running backup restarts the timer, so that its log gets the full UNREACHABLE_NS too */
+    bool goes_on = r->failing_ns != 0 && s->run_us == 0;
     r->failing_ns = rc == KL_OK ? 0 : goes_on ? r->failing_ns : kl_clock_mono_ns();
     if (rc != KL_OK && l->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
-        (void)begin_anew(l, r, s, &why); /* else the next look tries again */
+        (void)begin_anew(l, r, s, &why); /* if this fails, the next pass retries */
     }
     l->kept = KL_MIN(l->kept, first_needed(l, r, s));
     return KL_OK;
@@ -341,6 +360,8 @@ static void drop_unseen(struct kl__log_readers *all) {
     }
 }
 
+/* Makes one pass over all schedules, and then updates how much of the store's or the cluster's log is retained. If
+ * `flush` is set, all pending log files are written. */
 static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until) {
     struct look l = {.engine = e,
         .location = kl_xcalloc(1, sizeof(*l.location)),
@@ -351,7 +372,7 @@ static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until)
     struct kl_err err;
     if (e->log_readers->first_id != e->first_id) {
         e->log_readers->first_id = e->first_id;
-        drop_unseen(e->log_readers); /* all of them */
+        drop_unseen(e->log_readers); /* drops all readers, because none has been seen in this pass */
     }
     kl_err_clear(&err);
     kl_arena_init(&arena, RECORDS_BYTES);
@@ -360,7 +381,7 @@ static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until)
         if (rc == KL_OK) {
             drop_unseen(e->log_readers);
         }
-        if (e->cluster == NULL) { /* also after an error: else it would fill the disk */
+        if (e->cluster == NULL) { /* call this even after an error, or the store's log would fill the disk */
             kl_store_forget_log(e->o.store, rc == KL_OK ? l.kept : 0);
         } else {
             kl_cluster_keep(e->cluster, rc == KL_OK && !e->follows ? l.kept : 0);

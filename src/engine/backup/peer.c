@@ -1,4 +1,4 @@
-/* Backups in a folder of another server, as the leader sees them: peer.h. */
+/* The leader's side of the calls that access backups on other nodes. See peer.h. */
 #include "engine/backup/peer.h"
 #include "cluster/bulk.h"
 
@@ -8,13 +8,13 @@
 
 #define ANSWER_MS (20 * 1000)
 #define REMOVE_MS (600 * 1000)
-#define BYTES_PER_MS 200 /* of the slowest link that a file of the log is waited for */
+#define BYTES_PER_MS 200 /* minimum transfer rate that the timeout for a log file allows for */
 
 static bool is_away(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     return strcmp(kl_cluster_status(s, m), "offline") == 0;
 }
 
-/* A server that is known to be away is not waited for. */
+/* Fails immediately if the node is offline or not a member, so that the caller does not wait for a timeout. */
 static enum kl_rc need_node(const struct kl__peer_backup *p, struct kl_err *err) {
     struct kl_cluster_state s;
     kl_cluster_state(p->engine->cluster, &s);
@@ -26,7 +26,8 @@ static enum kl_rc need_node(const struct kl__peer_backup *p, struct kl_err *err)
     return kl_fail(err, KL_E_IO, "node %u does not answer", p->node);
 }
 
-/* texts: what follows the location, until NULL. */
+/* Sends a request to the node and waits for the response. The request contains the location, followed by the strings in
+ * the optional NULL-terminated array `args`. The timeout `ms` applies unless p->until has a deadline. */
 static enum kl_rc ask_node(const struct kl__peer_backup *p, const char *name, const char *const *texts, int64_t ms,
     struct kl_buf *answer, struct kl_err *err) {
     const struct kl_until until = {
@@ -46,8 +47,9 @@ static enum kl_rc ask_node(const struct kl__peer_backup *p, const char *name, co
 
 static bool is_silence(enum kl_rc rc) { return rc == KL_E_IO || rc == KL_E_TIMEOUT || rc == KL_E_SHUTTING_DOWN; }
 
-/* ---- at all of them ---- */
+/* ---- requests to all nodes ---- */
 
+/* Requests the summary of the backup at p->location from one node. */
 static enum kl_rc ask_for_list(const struct kl__peer_backup *p, struct kl__backup_listed *ret, struct kl_err *err) {
     struct kl_buf answer = {0};
     struct kl_reader r;
@@ -108,7 +110,7 @@ enum kl_rc kl__peer_remove_backup(struct kl_engine *e, const char *location, con
     return rc;
 }
 
-/* ---- at the one that has it ---- */
+/* ---- requests to the node that stores the backup ---- */
 
 enum kl_rc kl__peer_get_part(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err) {
     kl_autofree char *whole = kl_xprintf("backup/part/%s\n%s", name, p->location);

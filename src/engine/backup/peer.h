@@ -1,34 +1,37 @@
-/* Backups in a folder of another server of the cluster.
+/* Access to backups that are stored in a directory on another node of the cluster.
  *
- * A backup is made on the disk of the server that leads, and the lead moves. Nothing records where one lies: the leader
- * looks into its own folder and asks the others, so that a copy which an operator has put on any of the machines is
- * found as well. A relative path begins at each server's own base.
+ * A backup is written to the disk of the current leader, and leadership can move. No record tracks which node has a
+ * backup. Instead, the leader checks its own directory and queries the other nodes, so it also finds a copy that an
+ * operator has put on any node. Each node resolves a relative path against its own base directory.
  *
- * Calls (cluster/bulk.h), all of kind "backup"; integers are little-endian, `s` is a LEB128 length and bytes:
+ * All calls (cluster/bulk.h) have the kind "backup". Integers are little-endian, and `s` is a LEB128 length followed by
+ * that many bytes:
  *
- *   question  list      s location               -> i64 moment | u64 position | i64 id of the log | s job
+ *   request   list      s location               -> i64 snapshot time | u64 position | i64 log id | s job
  *             remove    s location | s job
- *             log       s location               -> s name, of each file of its log
- *             put       s location | s name | s file     into its log; the file is fetched from the server that asks
- *   file      part/NAME, newline, LOCATION       NAME: a number, 0 for backup.json; or log/ and a name
- *             out/FILE                           in the temporary folder, waiting for a `put`
+ *             log       s location               -> s name, repeated for each log file
+ *             put       s location | s name | s file     fetches the file from the caller into the backup's log
+ *   file      part/NAME, newline, LOCATION       NAME is a file number (0 for backup.json), or log/ and a name
+ *             out/FILE                           a file in the temporary directory that a `put` refers to
  *
- * Everything here blocks. `until` need have no deadline. */
+ * The functions that contact other nodes block. If `until` has no deadline, requests use a default timeout. */
 #ifndef KL_ENGINE_BACKUP_PEER_H
 #define KL_ENGINE_BACKUP_PEER_H
 
 #include "engine/backup/backup.h"
 
-#define KL__BACKUP_OUT "log-" /* the beginning of a FILE's name; 16 hexadecimal digits follow */
+/* name prefix of temporary files that other nodes may fetch; 16 hexadecimal digits follow */
+#define KL__BACKUP_OUT "log-"
 
-/* Answers these calls from now on (peer_serve.c). */
+/* Registers the handlers that serve the backup calls of other nodes (peer_serve.c). */
 void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c);
 
-/* Asks all other servers. here: what looking at this one has ended with, with *ret and *err; the newest backup of that
- * place counts. */
+/* Queries all other nodes for a backup at `location`, and leaves the newest one in *ret. On entry, `local_rc`, *ret and
+ * *err hold the result of the lookup on this node. Returns KL_E_NOT_FOUND if no reachable node has the backup. */
 enum kl_rc kl__peer_find_backup(
     struct kl_engine *e, const char *location, enum kl_rc here, struct kl__backup_listed *ret, struct kl_err *err);
-/* At all other servers that answer: the backup that the job made there, or what is left of an interrupted one. */
+/* Removes from `location` the backup that `job` created, or the leftovers of an interrupted one, on all other nodes
+ * that are online. Stops at the first error. */
 enum kl_rc kl__peer_remove_backup(struct kl_engine *e, const char *location, const char *job, struct kl_err *err);
 
 struct kl__peer_backup {
@@ -37,10 +40,11 @@ struct kl__peer_backup {
     const char *location;
     struct kl_until until;
 };
-/* A part of it, into `file`. */
+/* Downloads one file of the backup to the local path `file`. `name` is a file number, or "log/" followed by a name. */
 enum kl_rc kl__peer_get_part(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err);
+/* Calls the visitor with the name of each file in the backup's log. Only the `path` of each item is set. */
 enum kl_rc kl__peer_list_log(const struct kl__peer_backup *p, const struct kl_blob_visitor *v, struct kl_err *err);
-/* file: the path of one that is named as above. */
+/* Adds a local file to the backup's log under `name`. `file` must be a path from kl__log_temp_path. */
 enum kl_rc kl__peer_put_log(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err);
 
 #endif

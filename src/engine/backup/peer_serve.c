@@ -1,5 +1,5 @@
-/* This server's backups, for the one that leads: peer.h has the calls. Locations pass the same rules as those of a
- * statement. On the threads of cluster/bulk.h. */
+/* Serves this node's backups to the leader, through the calls that peer.h lists. Locations are subject to the same
+ * rules as those in a statement. Runs on the threads of cluster/bulk.h. */
 #include "cluster/bulk.h"
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/log_folder.h"
@@ -18,9 +18,9 @@ struct call {
     struct kl__backup_location location;
     char path[KL_BACKUP_PATH_MAX];
     struct kl_until until;
-    struct kl_backup *backup;   /* or NULL */
-    struct kl__log_folder *log; /* or NULL */
-    struct kl_reader question;  /* behind the location */
+    struct kl_backup *backup;   /* the opened backup, or NULL */
+    struct kl__log_folder *log; /* the opened log directory, or NULL */
+    struct kl_reader question;  /* reader over the request, positioned after the location */
 };
 
 static enum kl_rc call_begin(struct call *x, struct kl_engine *e, struct kl_slice location, struct kl_err *err) {
@@ -84,7 +84,7 @@ static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl
     return rc;
 }
 
-/* ---- questions ---- */
+/* ---- requests ---- */
 
 static enum kl_rc tell_list(struct call *x, struct kl_buf *answer, struct kl_err *err) {
     KL_TRY(open_backup(x, err));
@@ -98,7 +98,7 @@ static enum kl_rc tell_list(struct call *x, struct kl_buf *answer, struct kl_err
 
 static enum kl_rc add_name(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     (void)err;
-    if (strchr(item->path, '/') == NULL) { /* else it is the content of a file */
+    if (strchr(item->path, '/') == NULL) { /* names with a slash are contents of FILE columns, not log files */
         kl_buf_lstr(ctx, kl_slice_str(item->path));
     }
     return KL_OK;
@@ -124,6 +124,7 @@ static enum kl_rc take_log_file(struct call *x, uint16_t from, struct kl_err *er
     return rc;
 }
 
+/* Runs the handler for the request `name` from the node `from`. Returns KL_E_UNSUPPORTED for an unknown name. */
 static enum kl_rc answer_call(
     struct call *x, uint16_t from, const char *name, struct kl_buf *answer, struct kl_err *err) {
     if (strcmp(name, "list") == 0) {

@@ -1,4 +1,4 @@
-/* The log of a backup, put onto what was loaded from it: replay.h. */
+/* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
 #include "engine/backup/replay.h"
 #include "engine/backup/folder_internal.h"
 #include "log/log.h"
@@ -10,37 +10,38 @@
 #define FILES_AT_ONCE 64
 #define FILES_BYTES ((size_t)16 << 20)
 
-/* A definition that was put or removed; kept by its kind and name. */
+/* The latest state of a definition that the log writes or removes. It is looked up by its kind and its name or id. */
 struct change {
     struct kl__backup_definition d;
     bool removed, done;
 };
-/* Of a partition: rows up to `loaded` are in the backup's segments, those up to `moved` were in some at this point of
- * the log. */
+/* Archive watermarks of a partition. Rows up to the _seq `loaded` are in the backup's segments. Rows up to `moved` had
+ * been archived at the current point of the log. */
 struct partition {
     int64_t loaded, moved;
 };
-/* What an id of the log is here. */
+/* The loaded table or index that corresponds to an id in the log. */
 struct target {
     struct kl_table *table;
-    uint32_t id; /* of the table, or of an index */
+    uint32_t id; /* new id of the table or index */
 };
 struct kl__replay {
     struct kl__restore_run *run;
     struct kl__log_folder *folder;
     struct kl__log_file *files;
     size_t n_files;
-    struct kl_map names;      /* id of a table u32 -> its name at the moment */
-    struct kl_map changes;    /* u8 kind | name, or id of a table -> struct change */
-    struct kl_map targets;    /* id u32 -> struct target */
-    struct kl_map partitions; /* new id u32 | user -> struct partition */
+    struct kl_map names;      /* old table id (u32) -> the table's qualified name at the target time */
+    struct kl_map changes;    /* u8 kind | name, or id of a table or topic -> struct change */
+    struct kl_map targets;    /* old id of a table or index (u32) -> struct target */
+    struct kl_map partitions; /* new table id (u32) | user -> struct partition */
     struct kl_arena arena;
     struct kl__restore_out *out;
-    struct kl_file files_due[FILES_AT_ONCE]; /* whose records are on their way; contents follow */
+    /* files whose records are buffered; their contents are copied after the commit */
+    struct kl_file files_due[FILES_AT_ONCE];
     size_t n_due;
-    struct kl_arena due;              /* of those */
-    uint64_t lost;                    /* files whose content is not there */
-    uint64_t numbers[UINT16_MAX + 1]; /* of each shard's last commit; 0: there was none */
+    struct kl_arena due;              /* owns the strings in `files_due` */
+    uint64_t lost;                    /* number of files whose content is missing from the log */
+    uint64_t numbers[UINT16_MAX + 1]; /* number of the last commit read for each shard; 0 if there was none yet */
 };
 
 static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM, "out of memory"); }
@@ -68,7 +69,8 @@ static struct kl_slice change_key(
     return kl_buf_view(out);
 }
 
-/* Indexes that were not built at the moment are left out, as in a backup. */
+/* Stores a logged table definition in `c`. Encoding it again omits indexes that were not fully built, as a backup
+ * does. */
 static enum kl_rc keep_table(struct kl__replay *r, struct change *c, struct kl_slice record, struct kl_err *err) {
     struct kl_table *t;
     struct kl_buf out = {0};
@@ -80,6 +82,7 @@ static enum kl_rc keep_table(struct kl__replay *r, struct change *c, struct kl_s
     return rc;
 }
 
+/* Updates r->changes if the operation on KL_CF_META writes or deletes a definition. */
 static enum kl_rc note_definition(struct kl__replay *r, const struct kl_op *op, struct kl_err *err) {
     struct kl__backup_definition d = {0};
     struct kl_buf room = {0};
@@ -120,7 +123,8 @@ static enum kl_rc note_definition(struct kl__replay *r, const struct kl_op *op, 
     return c->d.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
 }
 
-/* All that a user had went: only an erasure does that. */
+/* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
+ * identifies an erasure, because nothing else does that. */
 static enum kl_rc note_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
     if (op->cf == KL_CF_META) {
         return note_definition(r, op, err);
@@ -131,7 +135,7 @@ static enum kl_rc note_op(struct kl__replay *r, const struct kl_entry *e, const 
     return KL_OK;
 }
 
-/* Sources of topics are told by the names that their tables have at the moment. */
+/* Records a table's name at the target time, because a backup identifies the sources of a topic by name. */
 static enum kl_rc note_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
     struct kl_table *t;
     if (d->kind != KL__BACKUP_TABLE) {
@@ -144,7 +148,8 @@ static enum kl_rc note_name(struct kl__replay *r, const struct kl__backup_defini
     return name.ptr != NULL ? KL_OK : no_memory(err);
 }
 
-/* A topic of the log, as a backup has it: its namespace, and the names of its sources. */
+/* Converts a topic record from the log to the form in a backup, with its namespace and the names of its source
+ * tables. */
 static enum kl_rc export_topic(struct kl__replay *r, struct kl__backup_definition *d, struct kl_err *err) {
     struct kl_buf out = {0};
     enum kl_rc rc = kl_topic_export(d->record, &r->names, &r->arena, &d->name, &out, err);
@@ -160,6 +165,8 @@ struct merge {
     void *ctx;
 };
 
+/* Passes a definition from the backup to the visitor with the log's change applied, or skips it if the log removed
+ * it. */
 static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition *given, struct kl_err *err) {
     struct merge *m = ctx;
     struct kl__backup_definition d = *given;
@@ -191,7 +198,8 @@ enum kl_rc kl__replay_definitions(
         return kl__backup_definitions(b, visit, ctx, err);
     }
     KL_TRY(kl__backup_definitions(b, merge_definition, &m, err));
-    for (int topics = 0; topics <= 1; topics++) { /* their sources come first */
+    for (int topics = 0; topics <= 1; topics++) {
+        /* topics come last, because they need the names of their source tables */
         for (size_t at = 0; (e = kl_map_next(&r->changes, &at)) != NULL;) {
             struct change *c = e->value;
             if (!c->done && !c->removed && (c->d.kind == KL__BACKUP_TOPIC) == topics) {
@@ -203,7 +211,7 @@ enum kl_rc kl__replay_definitions(
     return KL_OK;
 }
 
-/* ---- entries up to the moment ---- */
+/* ---- reading the log up to the target time ---- */
 
 typedef enum kl_rc visit_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err);
 struct walk {
@@ -211,6 +219,8 @@ struct walk {
     visit_op *visit;
 };
 
+/* Visits the operations of one log entry. Returns KL_E_END at the first commit after the target time, or KL_E_CORRUPT
+ * if a shard's commit numbers have a gap. */
 static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     const struct walk *w = ctx;
     struct kl_entry e;
@@ -258,6 +268,7 @@ static enum kl_rc put_target(
     return KL_OK;
 }
 
+/* Sets *ret to the watermarks of a partition of the loaded table, reading them from the store on first use. */
 static enum kl_rc find_partition(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     struct partition **ret, struct kl_err *err) {
     char key[sizeof(uint32_t) + KL_USER_ID_MAX];
@@ -283,7 +294,8 @@ static enum kl_rc find_partition(struct kl__replay *r, const struct target *x, c
     return KL_OK;
 }
 
-/* All that has gathered, then contents: a record without one is known to whoever cleans up. */
+/* Commits the buffered operations, and then copies the contents of the pending files. Records are committed first so
+ * that cleanup can find every file that was written. */
 static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
     KL_TRY(kl__restore_out_commit(r->out, err));
     for (size_t i = 0; i < r->n_due; i++) {
@@ -298,7 +310,8 @@ static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
 
 static int64_t seq_of(struct kl_slice rest) { return rest.len == SEQ_BYTES ? kl_key_row_seq(rest) : -1; }
 
-/* A row or a mark as it is to be done here. False: not at all. */
+/* Translates a logged operation for the restored table, in which rows that were archived after the backup stay hot (see
+ * replay.h). Returns false if the operation must be skipped. */
 static bool turn(struct partition *p, const struct kl_op *op, struct kl_op *out) {
     int64_t seq = seq_of(op->key);
     *out = *op;
@@ -313,10 +326,9 @@ static bool turn(struct partition *p, const struct kl_op *op, struct kl_op *out)
         }
         return op->kind == KL_OP_PUT;
     case KL_CF_ROW:
-        return op->kind == KL_OP_PUT ? seq > p->loaded
-               : op->kind == KL_OP_DELETE
-                   ? seq > p->moved
-                   : op->value.len == 0 || seq_of(op->value) > p->moved + 1; /* a range is moved rows, or all of them */
+        return op->kind == KL_OP_PUT      ? seq > p->loaded
+               : op->kind == KL_OP_DELETE ? seq > p->moved
+                                          : op->value.len == 0 || seq_of(op->value) > p->moved + 1;
     default:
         return true;
     }
@@ -328,7 +340,8 @@ static enum kl_rc put_op(struct kl__replay *r, const struct target *x, const str
     return kl__restore_out_is_full(r->out) ? commit_all(r, err) : KL_OK;
 }
 
-/* A file that came since the backup gets a path of its own, as those of the backup do. */
+/* Replays the record of a file that was added after the backup, and queues its content for copying. Like the files in
+ * the backup, it gets a new, unique path. */
 static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
     struct kl_file f;
@@ -361,17 +374,19 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     return rc;
 }
 
-/* What is known of a partition's files (file/file.h). Nothing is forgotten here: what no row names goes when it is due,
- * as anywhere. */
+/* Replays an operation on a partition's file metadata (file/file.h). Deletions are skipped except for row references,
+ * because the regular cleanup removes unreferenced files when they are due. */
 static enum kl_rc put_file_entry(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
     char kind = op->key.len > 0 ? op->key.ptr[0] : '\0';
-    if (kind == 'b' || (op->kind != KL_OP_PUT && kind != 'u')) { /* b: a sum, which is made again */
+    if (kind == 'b' || (op->kind != KL_OP_PUT && kind != 'u')) { /* 'b' entries are byte totals, which are recomputed */
         return KL_OK;
     }
     return kl_file_is_record(op->key) ? put_file(r, x, scope, op, err) : put_op(r, x, scope, op, err);
 }
 
+/* Applies one logged operation to the loaded tables or the staged user records. Skips operations on tables and users
+ * that are not restored. */
 static enum kl_rc replay_op(
     struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
     if (op->cf == KL_CF_META || op->cf == KL_CF_LOG) {

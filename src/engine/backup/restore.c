@@ -1,6 +1,7 @@
-/* RESTORE DATABASE, while the server serves: restore.h. Its last step takes away what is replaced, gives the new tables
- * their names, and puts users with their tokens, topics with their queries, and backup schedules. Durable streams and
- * calls follow user by user. If the server ends meanwhile, the next run of the job repeats only that part. */
+/* The job of RESTORE DATABASE, which runs while the server stays online. restore.h describes the steps. The last step
+ * drops the replaced tables, publishes the new ones, and restores users with their tokens, topics with their standing
+ * queries, and backup schedules. Durable streams and agent calls are then restored user by user. If the server stops
+ * during that phase, the next run of the job repeats only that phase. */
 #include "engine/backup/restore.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
@@ -11,10 +12,10 @@
 
 struct job {
     struct kl__restore_run run;
-    struct kl_slice ns; /* empty: the whole database */
+    struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, queries, schedules;
-    struct kl__restore_list query_keys; /* of the queries that are put */
-    struct kl__restore_list changed;    /* users who have to log in again */
+    struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
+    struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
 };
 
 /* ---- definitions ---- */
@@ -27,6 +28,7 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
     return !run->was_done && is_in_namespace(run, t);
 }
 
+/* Adds a definition other than a table or storage to the matching list of the job, if the restore includes it. */
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)ctx, struct job, run);
     bool all = j->ns.len == 0, wanted = all || kl_slice_ieq(d->name, j->ns);
@@ -61,7 +63,8 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
 
 /* ---- the last step ---- */
 
-/* Rows of the past cannot be parents of rows that stay as they are. */
+/* Fails if a table outside the restored namespace has a foreign key to `t`, because the restored rows might not satisfy
+ * it. */
 static enum kl_rc check_unreferenced(
     const struct job *j, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
@@ -74,7 +77,7 @@ static enum kl_rc check_unreferenced(
     return KL_OK;
 }
 
-/* Tables and views that are replaced. */
+/* Drops the existing tables and views that the restore replaces. */
 static enum kl_rc drop_tables(struct job *j, struct kl_catalog *catalog, struct kl_err *err) {
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -96,7 +99,8 @@ static bool is_restored(const struct job *j, const char *ns) {
     return false;
 }
 
-/* Of the whole database: those that were made since the backup. They have no tables any more. */
+/* Drops the namespaces that were created after the backup, if the whole database is restored. Their tables have already
+ * been dropped. */
 static enum kl_rc drop_namespaces(struct job *j, struct kl_catalog *catalog, struct kl_err *err) {
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; j->ns.len == 0 && i < kl_cat_n_namespaces(cat); i++) {
@@ -110,7 +114,8 @@ static enum kl_rc drop_namespaces(struct job *j, struct kl_catalog *catalog, str
     return KL_OK;
 }
 
-/* Topics go on with the tables that take the place of their sources. */
+/* Publishes the loaded tables and restores their foreign keys. Topics that had a replaced table as a source are
+ * switched to its replacement. */
 static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_err *err) {
     const struct kl_cat *before = kl__writer_current()->cat;
     for (size_t i = 0; i < j->run.n_tables; i++) {
@@ -132,8 +137,9 @@ static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
            kl_slice_eq(a->password_hash, b->password_hash);
 }
 
-/* A user whose rights change has to log in again. root keeps its password if the backup has none: without one, the next
- * client could set it. An e-mail address leads to the account that has it in the backup. */
+/* Restores one account, and invalidates its logins if its role or credentials change. root keeps its current password
+ * if the backup has none, because otherwise the next client could set it. If another account now has the e-mail
+ * address, the restored account takes it over. */
 static enum kl_rc put_user(
     struct job *j, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u, old;
@@ -162,7 +168,8 @@ static enum kl_rc put_user(
     return rc;
 }
 
-/* Those that are missing, paused: the server that the backup is from may still write to the same place. */
+/* Restores the backup schedules that do not exist on this server. They start paused, because the original server may
+ * still be writing to the same location. */
 static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl_err *err) {
     for (size_t i = 0; i < j->schedules.n; i++) {
         const struct kl__restore_item *x = &j->schedules.items[i];
@@ -180,6 +187,8 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
+/* Replaces the existing definitions with those of the backup and writes the completion marker, in one catalog
+ * change. */
 static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     struct kl_catalog *catalog = c->engine->o.catalog;
@@ -190,9 +199,10 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl_cat_copy_namespace(catalog, j->run.namespaces.items[i].name, j->run.namespaces.items[i].record, err));
     }
     KL_TRY(put_tables(j, c, err));
-    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err)); /* of tables in other namespaces */
-    KL_TRY(kl__ddl_check_policies(catalog, NULL, err));         /* those of other namespaces */
-    for (size_t i = 0; i < j->topics.n; i++) { /* one that is there keeps its messages, and how far groups have come */
+    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err)); /* tables in other namespaces may use replaced enums */
+    KL_TRY(kl__ddl_check_policies(catalog, NULL, err)); /* policies in other namespaces may refer to replaced tables */
+    for (size_t i = 0; i < j->topics.n; i++) {
+        /* an existing topic keeps its messages and the offsets of its consumer groups */
         enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
         KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
     }
@@ -212,7 +222,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
 
 /* ---- the job ---- */
 
-/* Runs the last step, and updates what is kept in memory. */
+/* Runs the last step, and then updates the in-memory state of standing queries, tokens and users. */
 static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     struct kl__restore_run *run = &j->run;
     KL_TRY(kl__restore_show(run, op_switch, true, err));
@@ -226,7 +236,8 @@ static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Restores a backup of some users. It must not replace the tables, which other users have rows in. */
+/* Restores a backup that BACKUP USER created. The tables must not be replaced, because they also contain other users'
+ * rows. */
 static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err *err) {
     if (j->ns.len > 0) {
         kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup of the users '%s'", users);
@@ -238,7 +249,8 @@ static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err
     return kl__restore_users(&j->run, err);
 }
 
-/* Runs the steps of the job, or after a restart those that follow the switch. */
+/* Runs the steps of RESTORE DATABASE. If an earlier run has already published the tables, runs only the steps after
+ * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF(run, struct job, run);
     const char *only = kl_backup_about(run->backup)->only, *users = kl_backup_about(run->backup)->users;
@@ -246,7 +258,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         return restore_tenant(j, users, err);
     }
     if (only != NULL && j->ns.len == 0) {
-        j->ns = kl_slice_str(only); /* a backup of one namespace replaces no other */
+        j->ns = kl_slice_str(only); /* a backup of one namespace must not replace the others */
     }
     run->with_activity = j->ns.len == 0;
     run->all_storages = j->ns.len == 0 && !run->was_done;

@@ -1,72 +1,79 @@
-/* Restores: jobs that load tables out of a backup.
+/* Restore jobs, which load tables from a backup in four steps:
  *
- *   find    definitions in the backup, or at the moment that is asked for (replay.c)
- *   begin   one change of the catalog: storages that are missing, ids for the tables, a clean-up record for each id
- *   load    rows, keys and segments under these ids, which nobody can see (restore_rows.c), then the log (replay.c)
- *   show    one change of the catalog: the tables take their names, their clean-up records go
+ *   find     reads the definitions in the backup, or those at the target time (replay.c)
+ *   begin    one catalog change: creates missing storages, allocates table ids, adds a cleanup record for each id
+ *   load     loads rows, keys and segments under these still invisible ids (restore_rows.c), then the log (replay.c)
+ *   publish  one catalog change: gives the tables their names, and deletes their cleanup records
  *
- * Until then everybody sees the old state. Whatever ends the job before, the clean-up records are there, and what was
- * loaded is removed as if its tables had been dropped. The last step leaves a mark, so that a job whose end was not
- * recorded is not done again.
+ * Clients see the old state until the last step. If the job ends earlier for any reason, the cleanup records remain,
+ * and the loaded data is removed like that of a dropped table. The last step commits a completion marker, so that a job
+ * whose completion was not recorded does not restore the data twice.
  *
- * Each file of the backup is verified before it is read; of a backup in a storage only those come here that are needed.
+ * Each file of the backup is verified before it is read. From a backup in a storage, only the required files are
+ * downloaded.
  *
- * RESTORE DATABASE (restore.c) replaces the existing tables. RESTORE TABLE and RESTORE USER .. FROM
- * (restore_table.c) add one table, or write its rows into the existing table (restore_in_place.c).
- * restore_users.c does both for the users of one tenant. restore_records.c adds history, calls and durable streams. */
+ * RESTORE DATABASE (restore.c) replaces the existing tables. RESTORE TABLE and RESTORE USER .. FROM (restore_table.c)
+ * add one table, or write its rows into the existing table (restore_in_place.c). restore_users.c does both for the
+ * users of one tenant. restore_records.c adds history, agent calls and durable streams. */
 #ifndef KL_ENGINE_BACKUP_RESTORE_H
 #define KL_ENGINE_BACKUP_RESTORE_H
 
 #include "engine/backup/backup.h"
 
 struct kl__restore_table {
-    struct kl_table *table; /* as it was backed up, or at the moment that was asked for; counted. Its id is new, and its
-                               indexes have those after it */
-    struct kl_table *base;  /* with a log: as it was backed up; counted; NULL: the same */
-    uint32_t old_id;        /* in the data directory that was backed up; 0: not known */
-    uint32_t file;          /* of its rows; 0: none */
-    bool with_history;      /* set before the load, for a table that will be shown under its own name */
-    bool in_place;          /* set before the load: it stays hidden when others are shown */
-    int64_t history_start_us, rewritten_us; /* see history/history.h; 0: none */
+    /* The table's definition in the backup or at the target time; holds a reference. It has a newly allocated id, and
+     * its indexes use the ids that follow. */
+    struct kl_table *table;
+    /* the definition in the backup if the log has changed it, otherwise NULL; holds a reference */
+    struct kl_table *base;
+    uint32_t old_id; /* the table's id in the data directory that was backed up; 0 if unknown */
+    uint32_t file;   /* number of the table's row file; 0 if there is none */
+    /* also restore the history; set before the load, for a table that will be published under its own name */
+    bool with_history;
+    bool in_place; /* the table stays hidden when the others are published; set before the load */
+    /* start of the table's history and time of its last rewrite (history/history.h); 0 if not set */
+    int64_t history_start_us, rewritten_us;
 };
 struct kl__restore_list {
     struct kl__restore_item {
         struct kl_slice name, record;
-        size_t position; /* in the list as it was read from the backup */
+        size_t position; /* the item's original index, in the order in which the backup was read */
     } * items;
     size_t n, cap;
 };
 struct kl__replay;
 struct kl__restore_run {
-    const char *location; /* of the backup */
-    int64_t moment_us;    /* 0: that of the backup */
-    struct kl_slice user; /* whose rows alone are wanted; ptr NULL: everybody's */
-    bool is_pattern;      /* % in `user` matches any text */
-    bool all_storages;    /* not only those that the tables need */
-    bool with_activity;   /* calls and durable streams are wanted, if the backup has them */
-    bool continues;       /* the job has steps after the commit with its mark, so it runs even if that is found */
-    /* set by kl__restore_job */
+    const char *location; /* path or URL of the backup */
+    int64_t moment_us;    /* target time of a point-in-time restore; 0 restores the state in the backup */
+    struct kl_slice user; /* restore only this user's rows; if ptr is NULL, restore those of all users */
+    bool is_pattern;      /* `user` is a pattern in which % matches any text */
+    bool all_storages;    /* restore all storages, not only those that the restored tables need */
+    bool with_activity;   /* also restore agent calls and durable streams, if the backup has them */
+    /* the job has steps after the commit of its completion marker, so it runs even if that marker exists */
+    bool continues;
+    /* The remaining fields are set while kl__restore_job runs. */
     struct kl_engine *engine;
     struct kl__job *job;
     const _Atomic bool *stop;
     struct kl_backup *backup;
-    struct kl__replay *replay; /* of the log, up to the moment; or NULL */
+    struct kl__replay *replay; /* state of the log replay; NULL unless this is a point-in-time restore */
     struct kl__restore_table *tables;
     size_t n_tables, cap_tables;
     struct kl__restore_list storages;
-    struct kl__restore_list namespaces, users, tokens; /* filled by the job's own visitor */
-    struct kl_map new_accounts; /* user -> 1 + token_epoch in the backup: accounts that this server did not have */
-    uint32_t records_file;      /* of the users' records; 0: none */
-    uint32_t staging_id;        /* under which they are loaded; 0: they are not */
-    struct kl_map histories;    /* old id of a table with_history -> its struct kl__restore_table */
-    struct kl_arena arena;      /* of lists */
-    struct kl_map erased;       /* user -> time: rows that were written until then stay away */
-    uint64_t token;             /* in the names of files, so that they meet no others */
-    uint64_t files;             /* of segments so far */
-    uint64_t partitions;        /* that were loaded */
+    struct kl__restore_list namespaces, users, tokens; /* definitions that the job's own visitor has collected */
+    struct kl_map new_accounts; /* accounts that the restore creates: user -> 1 + the token_epoch in the backup */
+    uint32_t records_file;      /* number of the user records file; 0 if there is none */
+    uint32_t staging_id;        /* id under which user records are staged; 0 if they are not loaded */
+    struct kl_map histories;    /* tables whose history is restored: old table id -> struct kl__restore_table */
+    struct kl_arena arena;      /* owns the names and records in the lists */
+    struct kl_map erased;       /* erased users: user -> time up to which that user's rows are not restored */
+    uint64_t token;             /* random number that makes the names of restored files unique */
+    uint64_t files;             /* number of segment files restored so far */
+    uint64_t partitions;        /* number of partitions loaded so far */
     bool begun, shown;
-    bool was_done;        /* an earlier run of the job has committed its mark */
-    size_t activity_done; /* earlier runs have restored the streams and calls of the users below this position */
+    bool was_done; /* an earlier run of the job has committed the completion marker */
+    /* earlier runs have restored the streams and calls of the users before this position in the backup */
+    size_t activity_done;
 };
 /* Returns true if the restore includes the user, or the shared scope if the name is empty. */
 static inline bool kl__restore_has_user(const struct kl__restore_run *run, struct kl_slice user) {
@@ -76,112 +83,141 @@ static inline bool kl__restore_has_user(const struct kl__restore_run *run, struc
     return run->is_pattern ? user.len > 0 && kl_acts_for_user(run->user, user) : kl_slice_eq(run->user, user);
 }
 
-/* ---- the steps (restore_steps.c) ---- */
-/* Opens the backup, calls `steps`, removes what was loaded and not shown. A job that was done before does nothing. */
+/* ---- common steps (restore_steps.c) ---- */
+/* Runs a restore job: opens the backup, calls `steps`, and removes any data that was loaded but not published. If an
+ * earlier run has committed the completion marker, `steps` is called only if run->continues is set. Frees the contents
+ * of *run. */
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err);
-/* Tables that are wanted, storages, and users who were erased since. visit: what else there is; or NULL. */
+/* Reads the backup's definitions into `run`: the tables that `wants` accepts, and the storages. Also finds the users
+ * who were erased since the backup. `visit` receives all other definitions, with `run` as its context, and may be
+ * NULL. */
 enum kl_rc kl__restore_find(struct kl__restore_run *run,
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
     struct kl_err *err);
+/* Appends a copy of a name and a record to the list. Returns KL_E_TOO_LARGE if run->arena is full. */
 enum kl_rc kl__restore_keep(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err);
-enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err); /* begins, too */
-/* Runs op as the last step, with the run as its ctx. pause: see ddl.h. */
+/* Runs the begin and load steps for run->tables. Waits for the writer threads. */
+enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err);
 struct kl__ddl_change;
+/* Runs `op` as the catalog change of the publish step, with `run` as its context, and waits for the commit. If `pause`
+ * is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was stopped first. */
 enum kl_rc kl__restore_show(struct kl__restore_run *run, enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err),
     bool pause, struct kl_err *err);
-/* Inside such an op: the loaded table appears; as: under another name, or NULL. */
+/* Adds a loaded table to the catalog, under the name in `as`, or under its own name if `as` is NULL. Call from the `op`
+ * of kl__restore_publish. */
 enum kl_rc kl__restore_put(
     struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err);
-/* The user's rows up to that time stay away; 0: all come. */
+/* Returns the time up to which the user's rows must not be restored because of an erasure, or 0 if the user was not
+ * erased. */
 int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice user);
-/* Returns true if the account with this name at the restored moment has been erased since. */
+/* Returns true if the account that had this name at the restored time has been erased since. */
 bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slice user);
-/* Notes until when the user's rows stay away. The latest time counts. */
+/* Records that the user's rows up to `until_us` must not be restored. If called repeatedly, the latest time applies. */
 void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_t until_us);
-/* Users who were erased since the backup, into run->erased. */
+/* Adds the users who were erased since the backup, or are being erased, to run->erased. */
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err);
-/* Fails if another user was erased since then. Called in the last step, while no erasure can begin. */
+/* Returns KL_E_EXEC if another user has been erased since kl__restore_find_erased. Call in the last step, while no
+ * erasure can begin. */
 enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err);
-/* Repeats the erasures since the restored moment in the SHARED tables of the current catalog that `is_restored`
- * accepts. The load cannot leave those rows out, because ON_ERASE may change them instead, and foreign keys may
- * cascade. It is idempotent, and follows the last step directly, also in a job that resumes. */
+/* Repeats the erasures since the restored time in the SHARED tables of the current catalog that `is_restored` accepts.
+ * The load cannot omit those rows, because ON_ERASE may change them instead, and foreign keys may cascade. The function
+ * is idempotent. Call it directly after the last step, including in a job that resumes. */
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
-/* Notes that the last step creates this account of the backup, which allows its tokens to be restored. */
+/* Records that the last step creates this account of the backup, which allows its tokens to be restored. */
 void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u);
-/* Puts the tokens of those accounts, after the accounts. Other accounts keep the tokens that they have: a token that
- * they lack was dropped on purpose. */
+/* Writes the agent tokens of the newly created accounts to the batch. Call after writing the accounts. Existing
+ * accounts keep their current tokens, because a token that they lack was dropped on purpose. */
 enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err);
-/* What was restored is marked in the commit that shows it.
- * Key: KL_META_MARK u8 | "restored " | id of the job | '.' and a table or user, when it may restore several.
- * Value: u8 1, or 2 when files came that are in no log. The part "/activity" has u64 activity_done instead. */
+/* Completion markers record what a job has restored, in the commit that makes the data visible.
+ *   key     KL_META_MARK u8 | "restored " | job id | '.' and a table or user, if the job may restore several
+ *   value   u8 1, or 2 if the restore added segment files, which a backup's log does not contain
+ * The marker with the suffix "/activity" stores u64 activity_done instead. */
 #define KL__RESTORED_KEY KL_S("\x0drestored ")
 #define KL__RESTORED_FILES KL_S("\x02")
+/* Adds the job's completion marker to the batch. `table` names the completed table or user, and is empty for the whole
+ * job. Set `with_files` if the restore added segment files. */
 void kl__restore_mark(
     const struct kl__restore_run *run, struct kl_batch *batch, struct kl_slice table, bool with_files);
+/* Sets *ret to true if the job's completion marker for `table` (empty for the whole job) exists, and then also sets the
+ * job's status message. */
 enum kl_rc kl__restore_was_done(
     const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err);
-/* Records that the streams and calls of the users below this position are restored. */
+/* Adds a marker to the batch which records that the streams and calls of the users before this position in the backup
+ * have been restored. */
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
-/* The file is here, and what was written. */
+/* Downloads a file of the backup if necessary, and verifies its checksum. Returns KL_E_CORRUPT if it does not match. */
 enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
 
 /* ---- rows (restore_rows.c) ---- */
-/* Rows, keys, index entries and segments under the new ids, which nobody can see yet. Waits for writers. */
+/* Loads a table's rows, keys, index entries and segments under its new ids, which are not visible yet. Waits for the
+ * writer threads. */
 enum kl_rc kl__restore_rows(struct kl__restore_run *run, const struct kl__restore_table *t, struct kl_err *err);
-/* The folder of a partition in a storage, with a slash at its end; in the arena. */
+/* Sets *ret to the directory of a partition in a storage, with a trailing slash, allocated in the arena. Returns
+ * KL_E_NOT_FOUND if the storage does not exist. */
 enum kl_rc kl__restore_folder(const struct kl__restore_run *run, const struct kl_table *t, const struct kl_scope *scope,
     const char *storage_id, struct kl_arena *arena, const char **ret, struct kl_err *err);
 
-/* ---- on their way to the writers (restore_out.c) ---- */
+/* ---- buffering operations for the writer threads (restore_out.c) ---- */
 struct kl__restore_out;
+/* Creates an empty buffer of store operations. The caller frees it with kl__restore_out_free. */
 struct kl__restore_out *kl__restore_out_new(struct kl_engine *e);
-void kl__restore_out_free(struct kl__restore_out *o); /* accepts NULL */
+/* Frees the buffer and discards uncommitted operations. Accepts NULL. */
+void kl__restore_out_free(struct kl__restore_out *o);
+/* Copies an operation with a complete key into the shard's buffer. Returns KL_E_NOMEM on failure. */
 enum kl_rc kl__restore_out_add(struct kl__restore_out *o, uint16_t shard, const struct kl_op *op, struct kl_err *err);
-/* The same below the key of a partition of table or index `id`. KL_E_CORRUPT: there can be no such key. */
+/* Buffers an operation whose keys are relative to the scope's partition of the table or index `id`. Returns
+ * KL_E_CORRUPT if a key is too long or a range is reversed. */
 enum kl_rc kl__restore_out_below(
     struct kl__restore_out *o, const struct kl_scope *scope, uint32_t id, const struct kl_op *op, struct kl_err *err);
-void kl__restore_out_seq(struct kl__restore_out *o, uint16_t shard, int64_t seq); /* of a row */
-bool kl__restore_out_is_full(const struct kl__restore_out *o);                    /* it should be committed */
-enum kl_rc kl__restore_out_commit(struct kl__restore_out *o, struct kl_err *err); /* all of it; waits for writers */
+/* Records the _seq of a restored row, so that later sequence numbers are higher. */
+void kl__restore_out_seq(struct kl__restore_out *o, uint16_t shard, int64_t seq);
+/* Returns true if the buffer is large enough that the caller should commit it. */
+bool kl__restore_out_is_full(const struct kl__restore_out *o);
+/* Commits all buffered operations and waits for the writer threads. Returns the first error. */
+enum kl_rc kl__restore_out_commit(struct kl__restore_out *o, struct kl_err *err);
 
-/* ---- history, calls and durable streams (restore_records.c); all wait for writers ---- */
-/* Returns true if the restore needs any of them, and the backup or its log may have some. */
+/* ---- history, agent calls and durable streams (restore_records.c); these may wait for the writer threads ---- */
+/* Returns true if the restore needs history, agent calls or durable streams, and the backup or its log may have
+ * some. */
 bool kl__restore_needs_records(const struct kl__restore_run *run);
-/* Loads those of the backup. run->staging_id has been taken. */
+/* Loads the user records file of the backup. run->staging_id must have been allocated. */
 enum kl_rc kl__restore_records(struct kl__restore_run *run, struct kl_err *err);
-/* An operation on the dead family, from the backup or its log. */
+/* An operation on a user record in KL_CF_DEAD, read from the backup or its log. */
 struct kl__user_record {
-    struct kl_slice user; /* empty: the shared scope */
-    uint32_t id;          /* such as KL_CALLS_ID */
-    int64_t time_us;      /* of the log entry; 0: from the backup */
-    struct kl_op op;      /* with the rest of the key */
+    struct kl_slice user; /* owner of the record; empty for the shared scope */
+    uint32_t id;          /* kind of the record, such as KL_CALLS_ID */
+    int64_t time_us;      /* time of the log entry; 0 if the record comes from the backup */
+    struct kl_op op;      /* the operation, with keys that omit the scope and the id */
 };
-/* Loads it, unless the restore does not need it. */
+/* Buffers the operation in `out`, unless the restore does not need it. */
 enum kl_rc kl__restore_record(
     struct kl__restore_run *run, struct kl__restore_out *out, const struct kl__user_record *x, struct kl_err *err);
-/* Adds the loaded changes to the history of their scopes: once before the tables are shown, and once with `is_final`
- * when the job ends, whatever its outcome. */
+/* Adds the staged change records to the history of their scopes. Call once before the tables are published, and once
+ * with `is_final` when the job ends, whatever its outcome. */
 enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struct kl_err *err);
-/* Replaces the user's durable streams and adds the missing calls, in one commit, unless an earlier run of the job has.
- * `position` is that of the user in the backup; a job must pass ascending positions. */
+/* Replaces the user's durable streams and adds the missing agent calls in one commit, unless an earlier run of the job
+ * has done so. `position` is the user's index in the backup; a job must pass ascending positions. */
 enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err);
 
-/* ---- in place (restore_in_place.c) ---- */
+/* ---- restoring into existing tables (restore_in_place.c) ---- */
 struct kl__in_place {
     struct kl_table *const *loaded;
     size_t n;
-    struct kl_slice user;                                       /* whose rows; empty for SHARED tables */
-    enum { KL__MARK_JOB, KL__MARK_TABLES, KL__MARK_USER } mark; /* what the commit completes, see kl__restore_mark */
+    struct kl_slice user; /* the user whose rows are replaced; empty for SHARED tables */
+    /* selects the completion marker that the commit writes; see kl__restore_mark */
+    enum { KL__MARK_JOB, KL__MARK_TABLES, KL__MARK_USER } mark;
 };
-/* The rows of the loaded tables take the place of those in the tables of their names, in one commit. */
+/* Replaces the user's rows in the existing tables with those of the loaded tables of the same names, in one commit.
+ * Sets *ret_rows to the number of inserted rows. Retries on conflicts, and returns KL_E_CONFLICT or KL_E_STALE_PLAN if
+ * they persist. */
 enum kl_rc kl__restore_in_place(
     struct kl__restore_run *run, const struct kl__in_place *what, uint64_t *ret_rows, struct kl_err *err);
 
 /* ---- one tenant (restore_users.c) ---- */
-/* Runs the steps of a job that restores the users that run->user names, and changes nothing of any other user. */
+/* Runs the steps of a job that restores the users who match run->user, without changing any other user. */
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err);
 
 #endif

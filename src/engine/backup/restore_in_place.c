@@ -1,10 +1,11 @@
-/* Rows that were loaded take the place of those of a partition, in one commit (txn/txn.h): all old rows
- * are deleted, the loaded ones inserted, files and indexes follow, live queries are told of every change. Topics are
- * not: workers have done before what restored rows would ask for. Foreign keys run no actions, and are checked last.
+/* Replaces the rows of an existing partition with loaded rows, in one commit (txn/txn.h). All old rows are deleted and
+ * the loaded ones are inserted. Files and indexes are updated, and live queries are notified of every change. No topic
+ * messages are published, because workers have already processed the restored rows in the past. Foreign keys run no
+ * actions, and are checked at the end.
  *
- * The table keeps its definition. Where it has grown out of that of the backup, a column is known by its id, so that
- * renamed ones find their values, types are converted and new columns read as in old rows. A table that was made anew
- * since, or restored and then changed in another way, takes the columns that have the same name. */
+ * The table keeps its current definition. If that definition has evolved from the one in the backup, columns are
+ * matched by id, so renamed columns get their values, types are converted, and new columns read as they do in old rows.
+ * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
 #include "engine/backup/restore.h"
 #include "engine/dml/foreign_keys.h"
 #include "engine/txn/txn.h"
@@ -14,14 +15,14 @@
 
 #define ARENA_BYTES ((size_t)64 << 20)
 #define ROWS_AT_ONCE 1000
-#define TRIES 5      /* since the table may change meanwhile */
-#define HOLD_AFTER 3 /* attempts that others were quicker than: then they wait */
+#define TRIES 5      /* maximum number of attempts if the table's definition keeps changing */
+#define HOLD_AFTER 3 /* number of conflicts after which other writes to the partition are blocked */
 
 struct replace {
     struct kl__restore_run *run;
     const struct kl__in_place *what;
-    struct kl_table *loaded; /* the one under way */
-    uint64_t rows;           /* that were inserted */
+    struct kl_table *loaded; /* the loaded table whose rows are being copied */
+    uint64_t rows;           /* number of rows inserted */
     struct kl__write write;
     struct kl__context ctx;
     struct kl__txn_command command;
@@ -32,14 +33,14 @@ struct replace {
     struct kl__wait wait;
     struct kl_session session;
     struct kl_bound remove, insert;
-    struct kl_table *table; /* whose columns rows are read as: the table's own, or the backup's */
-    size_t n_cols;          /* that get values */
-    uint16_t *from;         /* of `table` */
+    struct kl_table *table; /* the definition that is used to decode the loaded rows: the current one or the backup's */
+    size_t n_cols;          /* number of target columns that receive values */
+    uint16_t *from;         /* for each target column, the index of its source column in `table` */
     struct kl_val *vals;
     struct kl_sink_col *cols;
     struct kl__writer *w;
     struct kl__shard *shard;
-    struct kl_map moved; /* paths of files that have become the table's */
+    struct kl_map moved; /* set of the paths of file contents that now belong to the existing table */
     struct kl_arena arena, row;
 };
 
@@ -54,7 +55,8 @@ static bool is_grown_from(const struct kl_table *now, const struct kl_table *bef
     return same;
 }
 
-/* INSERT INTO table (columns) SELECT of values of the same types: its plan takes the rows. */
+/* Builds the column mapping and the statement INSERT INTO table (columns) SELECT of typed NULLs. The plan of that
+ * statement is then fed with the loaded rows. */
 static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf cols = {0}, vals = {0};
     r->from = KL_ARENA_ARRAY(&r->arena, uint16_t, t->n_cols + 1);
@@ -97,6 +99,8 @@ static enum kl_rc check_has_columns(const struct kl_table *t, const struct kl_ta
     return KL_OK;
 }
 
+/* Finds the existing table with the name of r->loaded, checks that it is compatible, and binds the DELETE and INSERT
+ * statements for it. */
 static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_err *err) {
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(r->loaded->ns), kl_slice_str(r->loaded->name));
     struct kl_slice insert;
@@ -124,7 +128,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
 
 /* ---- files ---- */
 
-/* Uploads may change this key before the commit. */
+/* Adds a key of the file metadata to the read set, because a concurrent upload may change it before the commit. */
 static enum kl_rc note_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
     struct kl_slice key = kl_key_view(k);
     enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->w->idx, err);
@@ -132,7 +136,8 @@ static enum kl_rc note_key(struct replace *r, const struct kl_key *k, struct kl_
     return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_read(r->w, r->shard, KL_CF_IDX, key, value, err) : rc;
 }
 
-/* The loaded record of a file that the table has no longer becomes the table's own, as of one that has just come. */
+/* Transfers a loaded file to the existing table if the table no longer has it. The file is recorded like a new
+ * upload. */
 static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->what->user, r->run->engine->user_shards);
     uint32_t id = r->insert.plan->table->id;
@@ -160,7 +165,8 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
     return kl__files_count(r->shard, &scope, id, &f, 1, err);
 }
 
-/* Content that was moved does not go with what was loaded. */
+/* Deletes the loaded table's record of a transferred file, so that the cleanup of the loaded table does not delete the
+ * content. */
 static enum kl_rc let_go(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct kl_file f;
     KL_TRY(kl_file_decode(record, kl_file_key_last(key), &f, err));
@@ -217,6 +223,7 @@ static enum kl_rc take_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     return r->write.given->n < ROWS_AT_ONCE ? KL_OK : insert_rows(r, err);
 }
 
+/* Deletes the partition's rows, transfers the loaded files, inserts the loaded rows, and adds the completion marker. */
 static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->what->user, r->run->engine->user_shards);
@@ -236,7 +243,7 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- one try ---- */
+/* ---- one attempt ---- */
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     return kl__workspace_commit(KL_CONTAINER_OF(c, struct replace, command)->ws, w, err);
@@ -285,6 +292,7 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     return replace_rows(r, err);
 }
 
+/* Replaces the rows of all tables in a workspace, checks the deferred foreign keys, and commits. */
 static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_TRY(kl__workspace_begin(r->ws, err));
@@ -303,7 +311,7 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     return commit(r, err);
 }
 
-/* While it has the partition closed, its time is limited. */
+/* Blocks other writes to the partition. From then on, the restore is subject to the transaction timeout. */
 static void close_partition(struct replace *r) {
     int64_t limit_ms = r->run->engine->o.transaction_timeout_ms;
     r->hold = kl__workspace_hold(r->ws, r->session.actor_role);
@@ -312,7 +320,8 @@ static void close_partition(struct replace *r) {
     r->ctx.until.deadline_ns = limit_ms > 0 ? kl_clock_mono_ns() + limit_ms * 1000000 : 0;
 }
 
-/* Once more whenever others have written meanwhile. */
+/* Runs the replacement, and retries if it conflicts with concurrent writes. After HOLD_AFTER conflicts, it blocks those
+ * writes. */
 static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_E_CONFLICT;
     kl__wait_init(&r->wait);
@@ -338,6 +347,8 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     return KL_E_CONFLICT;
 }
 
+/* Makes one attempt at the replacement, in a session with the system role. Returns KL_E_STALE_PLAN if a table's
+ * definition changed in the meantime. */
 static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
     struct kl_slice user = r->what->user.len > 0 ? r->what->user : KL_S("root");
     r->session = (struct kl_session){.user = user,

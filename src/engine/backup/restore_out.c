@@ -1,12 +1,12 @@
-/* What a restore loads, on its way to the writers: operations gather for each shard and go to all of them at once. They
- * are committed between the commands of everybody else, in the order in which they came. */
+/* Buffers the store operations of a restore for each shard, and submits them to all writer threads in parallel. They
+ * are committed in their original order, interleaved with the commands of other clients. */
 #include "engine/backup/restore.h"
 
 #include <stdlib.h>
 
 #define FULL_BYTES ((size_t)2 << 20)
 
-/* Operations: u8 kind | u8 family | s key | s value. */
+/* The buffered operations of one shard. Each is encoded as u8 kind | u8 column family | s key | s value. */
 struct chunk {
     struct kl__awaited awaited;
     struct kl_buf ops;
@@ -15,7 +15,7 @@ struct chunk {
 struct kl__restore_out {
     struct kl_engine *engine;
     size_t bytes;
-    struct chunk chunks[]; /* one a shard */
+    struct chunk chunks[]; /* one chunk per shard */
 };
 
 struct kl__restore_out *kl__restore_out_new(struct kl_engine *e) {
@@ -31,6 +31,7 @@ void kl__restore_out_free(struct kl__restore_out *o) {
     free(o);
 }
 
+/* Adds a chunk's operations to the shard's batch. Runs on the shard's writer thread. */
 static enum kl_rc apply_chunk(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct chunk *k = KL_CONTAINER_OF(c, struct chunk, awaited.cmd);
     struct kl_reader r;
@@ -81,7 +82,7 @@ enum kl_rc kl__restore_out_below(
     to = from;
     bool fits = append_key(&from, op->key);
     out.key = kl_key_view(&from);
-    if (op->kind == KL_OP_RANGE) { /* to the end of the partition, or not as far */
+    if (op->kind == KL_OP_RANGE) { /* an empty end key extends the range to the end of the partition */
         if (op->value.len == 0) {
             kl_key_next_prefix(&to);
         }

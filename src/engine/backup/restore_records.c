@@ -1,17 +1,20 @@
-/* Restores history, calls of agents and durable streams (docs/adr/081). Runs on the job's thread.
+/* Restores history, agent calls and durable streams (docs/adr/081). Runs on the job's thread.
  *
- * Entries of history are keyed by table, so they are loaded under the table's new id and appear with it. The other
- * records have keys that are in use, so the backup and its log are first loaded into a staging area:
+ * History entries are keyed by table, so they are loaded under the table's new id and become visible with the table.
+ * The keys of the other records are in use, so those records are first loaded from the backup and its log into a
+ * staging area:
  *
- *   scope | staging id u32 | lowest byte of KL_CHANGES_ID, KL_CALLS_ID or KL_STREAMS_ID | rest of the key
+ *   scope | staging id u32 | lowest byte of KL_CHANGES_ID, KL_CALLS_ID or KL_STREAMS_ID | key suffix
  *
- * The staging id has a cleanup record, so the area is removed however the job ends. Commands on the writers copy from
- * there:
+ * The staging id has a cleanup record, so the area is removed however the job ends. Commands on the writer threads then
+ * copy the records from the staging area:
  *
- *   changes   before the tables are shown. Readers ignore a table that they do not know. A change that this server has
- *             already gains the new tables, and in the end loses those that are not in the catalog
- *   calls     afterwards. They are added: a restore must not erase what agents have done since the backup
- *   streams   in the same commit. They replace those of the user */
+ *   changes   are copied before the tables are published, which is safe because readers ignore unknown tables.
+ *             If this server already has a change record, the new tables are added to it, and a final pass
+ *             removes the tables that are not in the catalog.
+ *   calls     are copied afterwards. They are added to the existing calls, because a restore must not erase
+ *             what agents have done since the backup.
+ *   streams   are copied in the same commit as the calls, and replace the user's existing streams. */
 #include "base/fault.h"
 #include "engine/agents/call_log.h"
 #include "engine/backup/restore.h"
@@ -53,7 +56,7 @@ bool kl__restore_needs_records(const struct kl__restore_run *run) {
     return wanted && kl_backup_about(run->backup)->has_user_records && (run->records_file != 0 || run->replay != NULL);
 }
 
-/* Loads an operation under `prefix`, which replaces the first `skip` bytes of its keys. */
+/* Buffers an operation after replacing the first `skip` bytes of its keys with `prefix`. */
 static enum kl_rc load_under(struct kl__restore_out *out, uint16_t shard, const struct kl_key *prefix, size_t skip,
     struct kl_op op, struct kl_err *err) {
     struct kl_key from = *prefix, to = *prefix;
@@ -73,7 +76,7 @@ static enum kl_rc load_under(struct kl__restore_out *out, uint16_t shard, const 
     return kl__restore_out_add(out, shard, &op, err);
 }
 
-/* Notes the start of a table's history, or the time of its rewrite. */
+/* Records the start of a table's history or the time of its last rewrite, depending on the operation's key. */
 static enum kl_rc note_time(struct kl__restore_table *t, const struct kl_op *op, struct kl_err *err) {
     int64_t *time_us = op->key.len == sizeof(int64_t) ? &t->history_start_us : &t->rewritten_us;
     *time_us = 0;
@@ -146,10 +149,10 @@ struct merge {
     const struct kl_cat *cat;
     bool is_final;
     const struct kl_scope *scope;
-    int64_t next_id; /* of the staged change at which the next command begins; 0: the scope is done */
+    int64_t next_id; /* id of the staged change at which the next command resumes; 0 if the scope is finished */
 };
 
-/* Gives the change the mark of an undo that it has in the backup, or none. */
+/* Copies a change's undo marker from the staging area, or deletes the existing marker if none is staged. */
 static enum kl_rc copy_mark(
     const struct merge *m, struct kl__writer *w, struct kl_batch *b, int64_t id, struct kl_err *err) {
     struct kl_key staged, key;
@@ -170,7 +173,8 @@ static bool is_erased(const struct kl__restore_run *run, struct kl_slice user, i
     return user.len > 0 && kl__restore_erased_us(run, user) >= at_us;
 }
 
-/* Puts a change that this server does not have. Its numbers and its time become lower than all that follow. */
+/* Adds a change record that this server does not have, without the names of erased users. Advances the sequence numbers
+ * and the change clock, so that all later changes sort after it. */
 static enum kl_rc add_change(
     const struct merge *m, struct kl__writer *w, struct kl__shard *s, struct kl__change_record *c, struct kl_err *err) {
     struct kl_engine *e = w->engine;
@@ -188,7 +192,7 @@ static enum kl_rc add_change(
     int64_t last_us = e->last_change_us;
     while (last_us < c->at_us && !atomic_compare_exchange_weak(&e->last_change_us, &last_us, c->at_us)) {
     }
-    if (m->scope->kind == KL_SCOPE_SHARED) { /* the index by user is incomplete until the next sweep */
+    if (m->scope->kind == KL_SCOPE_SHARED) { /* the per-user index is incomplete until the next sweep */
         kl__indexed_key(&key);
         kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&key));
     }
@@ -196,8 +200,8 @@ static enum kl_rc add_change(
     return copy_mark(m, w, s->batch, c->id, err);
 }
 
-/* Sets the tables of a change that this server has: its own that are in the catalog, and in the first pass the
- * restored ones. */
+/* Updates the table list of an existing change record: keeps the tables that are in the catalog, and in the first pass
+ * adds the restored ones. Deletes the record if no table remains. */
 static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, struct kl_batch *b,
     const struct kl__change_record *restored, struct kl_err *err) {
     struct kl__change_record c;
@@ -274,7 +278,7 @@ static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct 
     }
     struct kl_iter *it = open_prefix(w->engine, &prefix);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        if (kl_iter_key(it).len != from.len) { /* a mark */
+        if (kl_iter_key(it).len != from.len) { /* skip undo markers, which have longer keys */
             continue;
         }
         if (n++ == CHANGES_AT_ONCE) {

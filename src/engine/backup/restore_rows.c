@@ -1,7 +1,7 @@
-/* The rows of a table out of a backup, under a new id. Format: backup.h.
+/* Loads the rows of a table from a backup under a new table id. backup.h describes the format.
  *
- * Nobody reads the table yet, so order does not matter and commits may be of any size (restore_out.c). A segment's
- * record is committed before its file is there: whatever ends the restore, the file is known to whoever cleans up. */
+ * The table is not visible yet, so the order and size of the commits do not matter (restore_out.c). A segment's record
+ * is committed before its file is written, so that cleanup can find the file however the restore ends. */
 #include "engine/backup/restore.h"
 #include "engine/scan/replicas.h"
 
@@ -20,14 +20,14 @@ struct load {
     struct kl__restore_run *run;
     const struct kl__restore_table *to;
     struct kl__restore_out *out;
-    struct kl_scope scope; /* of the partition under way */
-    bool inside;           /* there is one */
-    bool skipped;          /* its user was erased */
+    struct kl_scope scope; /* scope of the current partition */
+    bool inside;           /* a partition record has been read */
+    bool skipped;          /* the current partition is skipped, because its user was erased or is not being restored */
     char user[KL_USER_ID_MAX];
-    struct file files[FILES_AT_ONCE]; /* that their segments' records wait for */
+    struct file files[FILES_AT_ONCE]; /* files to copy to their storages once their records have been committed */
     size_t n_files;
-    uint32_t last_file;    /* of a FILE column */
-    struct kl_arena arena; /* of files and their records */
+    uint32_t last_file;    /* highest number of a FILE column's file that has been queued for copying */
+    struct kl_arena arena; /* memory for the pending files and their records */
 };
 
 static enum kl_rc fail_damaged(const struct load *l, struct kl_err *err) {
@@ -35,8 +35,9 @@ static enum kl_rc fail_damaged(const struct load *l, struct kl_err *err) {
         err, KL_E_CORRUPT, "The backup is damaged: the rows of table %s cannot be read", l->to->table->qualified.ptr);
 }
 
-/* ---- to the writers ---- */
+/* ---- committing ---- */
 
+/* Verifies a file of the backup, copies it to its storage, and replicates it. */
 static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *err) {
     const struct kl_until until = {.cancelled = l->run->stop};
     char path[KL_BACKUP_FILE_PATH_BYTES];
@@ -55,7 +56,7 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
     return rc;
 }
 
-/* All that has gathered, and the files that were waiting for it. */
+/* Commits the buffered operations, and then copies the pending files to their storages. */
 static enum kl_rc commit_all(struct load *l, struct kl_err *err) {
     if (*l->run->stop) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
@@ -78,7 +79,7 @@ static enum kl_rc add_entry(
     return kl__restore_out_is_full(l->out) ? commit_all(l, err) : KL_OK;
 }
 
-/* In the partition of the table or one of its indexes. */
+/* Buffers an entry whose key is relative to the current partition of the table or index `id`. */
 static enum kl_rc add_below(
     struct load *l, enum kl_cf cf, uint32_t id, const struct kl__backup_entry *x, struct kl_err *err) {
     const struct kl_op op = {.kind = KL_OP_PUT, .cf = cf, .key = x->key, .value = x->value};
@@ -130,6 +131,7 @@ enum kl_rc kl__restore_folder(const struct kl__restore_run *run, const struct kl
     return rc;
 }
 
+/* Buffers a segment's record with a new, unique path, and queues the segment's file for copying. */
 static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struct kl_slice record, struct kl_err *err) {
     struct kl_segment s;
     struct kl_buf changed = {0};
@@ -142,7 +144,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
     if (l->n_files == FILES_AT_ONCE) {
         KL_TRY(commit_all(l, err));
     }
-    struct kl_slice kept = kl_arena_dup(&l->arena, record); /* texts stay in it */
+    struct kl_slice kept = kl_arena_dup(&l->arena, record); /* the decoded segment's strings point into this copy */
     if (file > kl_backup_n_files(l->run->backup) || kept.ptr == NULL ||
         kl_segment_decode(kept, last, &l->arena, &s) != KL_OK) {
         return fail_damaged(l, err);
@@ -162,7 +164,8 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
 
 /* ---- files of FILE columns ---- */
 
-/* Under a name that no other file has: what is replaced may have the same files, and lies there until it has gone. */
+/* Buffers the record of a FILE column's file, and queues its content for copying. The content gets a unique path,
+ * because the replaced table may have the same files until it is cleaned up. */
 static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_slice record, struct kl_err *err) {
     struct kl_file f;
     struct kl_key key;
@@ -183,7 +186,7 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     if (path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    if (file > l->last_file) { /* else an earlier one has the same content */
+    if (file > l->last_file) { /* otherwise an earlier file shares this content, which is already queued */
         l->last_file = file;
         l->files[l->n_files++] = (struct file){file, storage_id, path};
     }
@@ -198,7 +201,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
 
 /* ---- records ---- */
 
-/* The log may have dropped the index, and others may stand before it now. */
+/* Buffers an index entry under the index's new id. The log may have changed the index's position in the table, or
+ * dropped the index, in which case the entry is skipped. */
 static enum kl_rc take_index_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
     const struct kl_table *was = l->to->base != NULL ? l->to->base : l->to->table, *is = l->to->table;
     if (x->index >= was->n_indexes) {
@@ -212,6 +216,7 @@ static enum kl_rc take_index_entry(struct load *l, const struct kl__backup_entry
     return KL_OK;
 }
 
+/* Loads one entry of the current partition according to its kind. */
 static enum kl_rc take_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
     switch (x->kind) {
     case KL__BACKUP_INDEX:

@@ -1,4 +1,4 @@
-/* The state of a running restore that its steps share: the users who were erased after the backup, and the backup's
+/* Helpers that the steps of a restore share, for users who were erased after the backup and for access to the backup's
  * files. Runs on the job's thread. */
 #include "engine/backup/restore.h"
 
@@ -16,7 +16,7 @@ void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_
 }
 
 enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {
-    if (number > 0 && number <= kl_backup_n_files(run->backup)) { /* else verifying says what is wrong */
+    if (number > 0 && number <= kl_backup_n_files(run->backup)) { /* kl_backup_verify reports an invalid number */
         KL_TRY(kl__backup_fetch(run->engine, run->location, run->backup, number, run->stop, err));
     }
     return kl_backup_verify(run->backup, number, run->stop, err);

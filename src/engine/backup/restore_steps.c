@@ -1,4 +1,4 @@
-/* What restores have in common: restore.h. */
+/* The steps that all kinds of restore share. See restore.h. */
 #include "base/fault.h"
 #include "base/format.h"
 #include "engine/archive/archive.h"
@@ -18,9 +18,9 @@
 #define ASK_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
 #define MARK_BYTES 256
-#define ACTIVITY_PART KL_S("/activity") /* no user or table has this name */
+#define ACTIVITY_PART KL_S("/activity") /* marker suffix that cannot collide with a user or table name */
 
-/* ---- a change of the catalog that the job waits for ---- */
+/* ---- synchronous catalog changes ---- */
 
 struct step {
     struct kl_shard_call call;
@@ -33,7 +33,8 @@ struct step {
 static void run_step(struct kl_shard_call *call) {
     struct step *s = KL_CONTAINER_OF(call, struct step, call);
     const struct kl__restore_run *run = s->change.ctx;
-    /* A job is stopped on this thread when the lead goes: another leader may have cleaned up what it has loaded. */
+    /* Check the stop flag here, because this thread sets it when leadership is lost. Another leader may then have
+     * cleaned up the loaded data. */
     s->rc =
         *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
     kl__wait_done(&s->wait);
@@ -72,6 +73,7 @@ enum kl_rc kl__restore_keep(struct kl__restore_run *run, struct kl__restore_list
     return KL_OK;
 }
 
+/* Collects a storage, the number of the user records file, or a wanted table. Passes other definitions to f->visit. */
 static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct finding *f = ctx;
     struct kl__restore_run *run = f->run;
@@ -110,7 +112,7 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
     return kl__restore_find_erased(run, err);
 }
 
-/* ---- users who were erased since the backup: they stay so ---- */
+/* ---- users who were erased since the backup, and must stay erased ---- */
 
 static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
     struct kl__restore_run *run = ctx;
@@ -133,13 +135,14 @@ enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *
     return KL_OK;
 }
 
-/* ---- tokens of agents ---- */
+/* ---- agent tokens ---- */
 
 void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u) {
     kl_map_put(&run->new_accounts, u->id, (void *)((uintptr_t)u->token_epoch + 1));
 }
 
-/* Puts a token that was valid in the backup, with the epoch that its account has here. */
+/* Restores a token of a newly created account if it was valid in the backup, using the account's current token
+ * epoch. */
 static enum kl_rc restore_token(
     struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_agent_token t, existing;
@@ -173,11 +176,14 @@ static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id)
     bool needed = run->all_storages;
     for (size_t i = 0; !needed && i < run->n_tables; i++) {
         const struct kl_table_options *o = &run->tables[i].table->options;
-        needed = o->use_user_storage || kl_slice_eq_str(id, o->storage_id); /* any */
+        /* with use_user_storage, users may choose any storage */
+        needed = o->use_user_storage || kl_slice_eq_str(id, o->storage_id);
     }
     return needed;
 }
 
+/* Performs the begin step: creates missing storages, and allocates ids with cleanup records for the tables, their
+ * indexes and the staging area. */
 static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__restore_run *run = c->ctx;
     struct kl_catalog *catalog = c->engine->o.catalog;
@@ -224,7 +230,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     return kl__restore_changes(run, false, err);
 }
 
-/* ---- show ---- */
+/* ---- publish ---- */
 
 struct usage_reset {
     const struct kl__restore_run *run;
@@ -286,7 +292,7 @@ enum kl_rc kl__restore_put(
             kl__cleanup_unrecord(c->batch, id + k);
         }
         kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
-        /* above all that subscribers have seen */
+        /* Raise the horizon above every _seq that subscribers have seen, so that they reload the table. */
         kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->o.ids));
     }
     return KL_OK;
@@ -324,7 +330,7 @@ void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batc
     kl_batch_put(batch, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), kl_buf_view(&value));
 }
 
-/* Sets run->activity_done from the mark of an earlier run, if there is one. */
+/* Sets run->activity_done from the progress marker of an earlier run of the job, if there is one. */
 static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err *err) {
     struct kl_pinned found;
     struct kl_reader r;
@@ -341,7 +347,8 @@ static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err 
 
 /* ---- the job ---- */
 
-/* The job may have come here because the server with the backup is being restarted. */
+/* Waits up to HOLDER_NS while the backup is not found and a node is unreachable. The job may have moved to this node
+ * because the node with the backup is restarting. */
 static void await_holder(const struct kl__restore_run *run, const struct kl_backup_rules *rules) {
     struct kl__backup_listed list;
     struct kl_err ignored = {0};
@@ -354,8 +361,9 @@ static void await_holder(const struct kl__restore_run *run, const struct kl_back
     }
 }
 
-/* Jobs run in the order of their statements, so a backup that is not whole yet is being made already, and needs none of
- * this thread. */
+/* Opens the backup, and its log for a point-in-time restore. First waits for an unfinished backup job at the same
+ * location. That cannot deadlock, because jobs start in submission order, so the backup is already running on another
+ * thread. */
 static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, struct kl_err *err) {
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     while (!*run->stop && kl__backup_under_way(run->engine, run->location)) {
@@ -367,15 +375,16 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
     }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
     if (rc == KL_OK && run->moment_us != 0) {
-        kl__log_readers_close(run->engine); /* a moment ago is in the log then */
+        kl__log_readers_close(run->engine); /* so that the log covers a very recent target time */
         rc = kl__replay_open(run, &location->rules, &run->replay, err);
     }
     free(location);
     return rc;
 }
 
+/* Finishes the restored history, starts the cleanup of staged and unpublished data, and frees the contents of *run. */
 static void run_deinit(struct kl__restore_run *run) {
-    bool cleans = run->begun && !run->engine->follows; /* else the next leader cleans up */
+    bool cleans = run->begun && !run->engine->follows; /* on a follower, the next leader does the cleanup */
     struct kl_err err = {0};
     if (cleans && kl__restore_changes(run, true, &err) != KL_OK) {
         kl_log_warn("backup", "UNDO may list rows of tables that the restore has discarded: %s", err.msg);
@@ -442,7 +451,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     kl_arena_init(&run->arena, TEXT_BYTES);
     kl__backup_stage(e, kl__job_id(job), stage);
     enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
-    if (run->was_done) { /* the earlier run may have ended right after its commit */
+    if (run->was_done) { /* the earlier run may have stopped right after its commit */
         reset_usage(run);
     }
     if (rc == KL_OK && (!run->was_done || run->continues)) {

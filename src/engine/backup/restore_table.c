@@ -1,19 +1,21 @@
-/* RESTORE TABLE: one table, or what one user has in it, out of a backup. RESTORE USER .. FROM: the same for all USER
- * tables that there still are, one after the other, each in a commit of its own; those with foreign keys in one. Then
- * the user's durable streams and calls follow. For a pattern, or a backup made by BACKUP USER, see restore_users.c.
+/* The job of RESTORE TABLE, which restores one table or one user's rows in it, and of RESTORE USER .. FROM, which
+ * restores a user's rows in all USER tables that still exist. RESTORE USER commits each table separately, except that
+ * the tables with foreign keys share one commit. It then restores the user's durable streams and agent calls.
+ * restore_users.c handles user patterns and backups made by BACKUP USER.
  *
- *   beside    INTO, or the table is gone: the loaded table takes its name, with the definition of the backup
- *   in place  its rows take the place of those of the partition; the table keeps its definition (restore_in_place.c)
+ * A table is restored in one of two modes:
+ *   new table   with INTO, or if the table no longer exists: publishes the loaded table with the backup's definition
+ *   in place    replaces the partition's rows, and keeps the table's current definition (restore_in_place.c)
  *
- * A table with row-level security that is put beside is closed to users. Its policies are those of the past, and the
- * names in them may mean something else by now.
+ * A new table with row-level security is not accessible to users, because its policies are outdated and the names in
+ * them may now refer to other objects.
  *
- * The subject of the job has four lines:
+ * The job's subject has four lines:
  *
- *   table, or nothing for all that the user has; '@' and the moment, 0 for that of the backup
- *   new table, or nothing
- *   user, or nothing
- *   place of the backup */
+ *   the table (empty for all of the user's tables), '@', and the target time (0 for the state in the backup)
+ *   the new table, or empty
+ *   the user, or empty
+ *   the backup's location */
 #include "engine/backup/restore.h"
 #include "engine/ddl/ddl.h"
 
@@ -21,11 +23,12 @@
 
 struct job {
     struct kl__restore_run run;
-    struct kl_slice ns, name, into_ns, into_name; /* into_name empty: in place, if there is such a table */
-    bool is_closed;                               /* the table that was put beside */
+    /* source and target names; if into_name is empty and the table exists, it is restored in place */
+    struct kl_slice ns, name, into_ns, into_name;
+    bool is_closed; /* the new table was made inaccessible to users */
 };
 
-/* ---- the subject ---- */
+/* ---- parsing the job's subject ---- */
 
 static struct kl_slice next_line(const char **at) {
     const char *end = strchr(*at, '\n');
@@ -52,9 +55,10 @@ static void read_subject(struct job *j, const char *at) {
     j->run.location = at;
 }
 
-/* ---- the definition ---- */
+/* ---- selecting the tables ---- */
 
-/* All that one user has: in USER tables that there still are. */
+/* Returns true for the table that the job names. For RESTORE USER, returns true for every USER table that still
+ * exists. */
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
     const struct job *j = KL_CONTAINER_OF(run, const struct job, run);
     if (j->name.len > 0) {
@@ -67,6 +71,7 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
     return wanted;
 }
 
+/* Checks that the backup has the requested table, and that the table can have the requested rows. */
 static enum kl_rc check_found(const struct job *j, struct kl_err *err) {
     if (j->run.n_tables == 0) {
         return j->name.len > 0
@@ -86,6 +91,7 @@ static enum kl_rc check_found(const struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if the restore is for one user and loaded no partition of that user. */
 static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
     if (j->run.partitions > 0 || j->run.user.ptr == NULL) {
         return KL_OK;
@@ -96,15 +102,17 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
                      j->name.len > 0 ? " in " : "", j->name.len > 0 ? j->run.tables[0].table->qualified.ptr : "");
 }
 
-/* ---- beside ---- */
+/* ---- restoring as a new table ---- */
 
-/* Also a table that was PUBLIC in the backup, and has row-level security now. */
+/* Returns true if the new table must be inaccessible to users: either it had row-level security in the backup, or it
+ * was PUBLIC then and the current table has a row-level security setting. */
 static bool must_close(const struct job *j) {
     const struct kl_table *was = j->run.tables[0].table, *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
     return kl_table_has_row_security(was) || (was->type == KL_TABLE_SHARED && was->options.access == KL_ACCESS_PUBLIC &&
                                                  now != NULL && now->options.row_security != KL_ROW_SECURITY_UNSAID);
 }
 
+/* Publishes the loaded table as a new table with the completion marker, and blocks access by users if necessary. */
 static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     const struct kl_table_as as = {kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_ns)),
@@ -136,7 +144,7 @@ static enum kl_rc put_beside(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- in place ---- */
+/* ---- restoring in place ---- */
 
 static bool is_in_place(const struct job *j) {
     struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
@@ -153,6 +161,9 @@ static bool has_keys_now(const struct job *j, const struct kl_table *loaded) {
     return has;
 }
 
+/* Replaces the rows of the existing tables, one table per commit, with one final commit for all tables that have
+ * foreign keys. Skips tables that an earlier run has completed. Then restores the user's streams and calls if
+ * requested. */
 static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     unsigned long long rows = 0;
     struct kl_table **related = KL_ARENA_ARRAY(&j->run.arena, struct kl_table *, j->run.n_tables);
@@ -194,7 +205,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
 
 /* ---- the job ---- */
 
-/* A name with % is a pattern, unless an account has exactly that name. */
+/* Returns true if run->user is a pattern, which means that it contains % and no account has exactly that name. */
 static bool names_pattern(struct kl__restore_run *run) {
     struct kl_user u;
     return memchr(run->user.ptr, '%', run->user.len) != NULL &&
@@ -235,7 +246,8 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
 static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {0};
     read_subject(&j, kl__job_subject(job));
-    j.run.continues = j.run.user.ptr == NULL; /* the table may be a SHARED one */
+    /* without a user, the table may be SHARED, and erasures must then be repeated after the commit */
+    j.run.continues = j.run.user.ptr == NULL;
     return kl__restore_job(e, job, &j.run, restore_table, err);
 }
 

@@ -1,8 +1,9 @@
-/* Restores the users of one tenant, and changes nothing of any other user: RESTORE USER with a pattern, and any restore
- * of a backup that BACKUP USER has made. restore.h describes the steps. Runs on the job's thread.
+/* Restores the users of one tenant without changing any other user. This handles RESTORE USER with a pattern, and every
+ * restore of a backup made by BACKUP USER. restore.h describes the steps. Runs on the job's thread.
  *
- * In tables that exist, each user's rows are replaced in one commit. From a backup of BACKUP USER, missing accounts and
- * tables are created first, so that a tenant can move to another server. Such a table comes with its history. */
+ * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
+ * accounts and tables are created first, so that a tenant can move to another server. Those tables are restored with
+ * their history. */
 #include "engine/backup/restore.h"
 #include "engine/ddl/ddl.h"
 #include "engine/users/erasure.h"
@@ -14,7 +15,7 @@
 
 static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_about(run->backup)->users != NULL; }
 
-/* Returns true if a table has this name now, and then sets *ret_is_user. */
+/* Returns true if a table with this name currently exists. Sets *ret_is_user to true if it is a USER table. */
 static bool exists_now(const struct kl__restore_run *run, const struct kl_table *t, bool *ret_is_user) {
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     const struct kl_table *now = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
@@ -39,9 +40,10 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     return d->kind == KL__BACKUP_TOKEN ? kl__restore_keep(run, &run->tokens, d->name, d->record, err) : KL_OK;
 }
 
-/* ---- what is missing ---- */
+/* ---- creating missing tables and accounts ---- */
 
-/* Returns the name under which the job marks that it has created a table. No user has such a name. */
+/* Returns the suffix of the completion marker which records that the job has created this table. It cannot collide with
+ * a user name. */
 static struct kl_slice created_part(const struct kl_table *t, char part[PART_BYTES]) {
     snprintf(part, PART_BYTES, "/%s", t->qualified.ptr);
     return kl_slice_str(part);
@@ -77,7 +79,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     return kl_cat_check_enums(kl_catalog_draft(catalog), err);
 }
 
-/* Creates an account that is missing. Fails if another account has its e-mail address. */
+/* Creates an account unless it exists. Fails if another account has its e-mail address. */
 static enum kl_rc create_account(
     struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u;
@@ -125,7 +127,7 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
     return KL_OK;
 }
 
-/* Restores the rows of what->user in the tables that exist, and then the user's streams and calls. */
+/* Restores the rows of request->user in the existing tables, and then the user's streams and calls. */
 static enum kl_rc restore_user(
     struct kl__restore_run *run, const struct kl__in_place *what, size_t position, struct kl_err *err) {
     uint64_t rows;
@@ -150,7 +152,8 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     }
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         char part[PART_BYTES];
-        bool is_user, was_created; /* by an earlier run of the job, so users may have written to it since */
+        /* if an earlier run of the job created the table, users may have written to it since */
+        bool is_user, was_created;
         KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
         t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);
         t->with_history = !t->in_place;

@@ -1,4 +1,5 @@
-/* What the background thread does for backup schedules, and the job that removes their old backups: schedule.h. */
+/* Runs backup schedules on the background thread, and implements the job that removes their old backups. See
+ * schedule.h. */
 #include "engine/backup/schedule.h"
 #include "engine/backup/peer.h"
 
@@ -8,9 +9,9 @@
 
 #define TARGET "backup"
 #define RECORDS_BYTES ((size_t)64 << 20)
-#define MADE_MAX 10000 /* of one schedule, while old ones cannot be removed */
+#define MADE_MAX 10000 /* maximum number of backups that a schedule tracks, in case old ones are not removed */
 
-/* ---- when and where ---- */
+/* ---- run times and paths ---- */
 
 int64_t kl__schedule_after(const struct kl_backup_schedule *s, int64_t us) {
     int64_t past = (us - s->first_us) % s->every_us;
@@ -39,11 +40,11 @@ struct kl_backup_schedule kl__schedule_plain(const struct kl_backup_schedule *s)
         .next_us = s->next_us};
 }
 
-/* ---- changes of a record, on the metadata writer ---- */
+/* ---- updating a schedule's record on the metadata writer thread ---- */
 
 struct change {
     struct kl__awaited awaited;
-    const struct kl_backup_schedule *schedule; /* as it was read */
+    const struct kl_backup_schedule *schedule; /* the schedule as the caller read it */
     void (*set)(struct kl_backup_schedule *s, const struct change *c);
     int64_t now_us;
     const char *job, *error;
@@ -62,7 +63,8 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
     return KL_OK;
 }
 
-/* KL_E_NOT_FOUND: it was dropped. */
+/* Applies c->set to the schedule's record and waits for the commit. Returns KL_E_NOT_FOUND if the schedule was
+ * dropped. */
 static enum kl_rc change_schedule(struct kl_engine *e, struct change *c, struct kl_err *err) {
     kl__awaited_init(&c->awaited, e, KL_SHARD_META, apply_change);
     return kl__awaited_end(&c->awaited, kl__cmd_post(&c->awaited.cmd), err);
@@ -87,7 +89,8 @@ enum kl_rc kl__schedule_hurry(struct kl_engine *e, const struct kl_backup_schedu
 }
 
 static void end_well(struct kl_backup_schedule *s, const struct change *c) {
-    if (s->keep > 0 || s->with_log) { /* the oldest says how far back one can go */
+    if (s->keep > 0 || s->with_log) {
+        /* the list is needed for cleanup, and its oldest backup determines the earliest restorable time */
         size_t old = s->n_made < MADE_MAX ? 0 : 1;
         memmove(s->made, s->made + old, (s->n_made - old) * sizeof(*s->made));
         s->n_made -= old;
@@ -104,7 +107,8 @@ static void end_badly(struct kl_backup_schedule *s, const struct change *c) {
     s->failures++;
     s->error = kl_slice_str(c->error);
     if (c->pause_us > 0) {
-        s->next_us = KL_MIN(s->next_us, c->now_us + KL_MAX(c->pause_us, KL_US_PER_SEC)); /* another moment */
+        /* wait at least a second, so that the retry gets a new directory name */
+        s->next_us = KL_MIN(s->next_us, c->now_us + KL_MAX(c->pause_us, KL_US_PER_SEC));
     }
 }
 
@@ -118,7 +122,7 @@ static void forget_backup(struct kl_backup_schedule *s, const struct change *c) 
     s->n_made = n;
 }
 
-/* ---- a run ---- */
+/* ---- runs ---- */
 
 struct outcome {
     const char *key;
@@ -136,7 +140,7 @@ static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
     o->status = job->status;
     snprintf(o->job, sizeof(o->job), "%s", job->id);
     snprintf(o->error, sizeof(o->error), "%s", job->status == KL__JOB_CANCELLED ? "it was cancelled" : job->error);
-    return KL_E_END; /* the newest */
+    return KL_E_END; /* the first match is the newest job */
 }
 
 struct look {
@@ -146,8 +150,8 @@ struct look {
     unsigned failing;
 };
 
-/* With a pause before the next try that grows with every failure; of a run that somebody has cancelled, the next
- * regular time. */
+/* Logs and records a failed run. If `retry` is set, the next attempt follows after a delay that grows with each
+ * failure. Otherwise, as for a cancelled run, the schedule waits for its next regular time. */
 static enum kl_rc note_failure(
     struct look *l, const struct kl_backup_schedule *s, const char *why, bool again, struct kl_err *err) {
     struct change c = {.schedule = s,
@@ -177,9 +181,11 @@ static enum kl_rc submit_run(struct look *l, const struct kl_backup_schedule *s,
     char id[KL__JOB_ID_BYTES];
     const struct kl__backup_order order = {.ns = s->ns, .path = path, .schedule = s->name};
     enum kl_rc rc = kl__backup_submit(l->engine, &order, id, err);
-    return rc == KL_E_OVERLOADED ? KL_OK : rc; /* the next look tries again */
+    return rc == KL_E_OVERLOADED ? KL_OK : rc; /* the next poll retries */
 }
 
+/* Checks the job of the schedule's current run. Submits the job if it is missing, and records the result if it has
+ * finished. */
 static enum kl_rc follow_run(struct look *l, const struct kl_backup_schedule *s, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX], key[KL__BACKUP_KEY_BYTES];
     if (kl__schedule_path(l->engine, l->rules, s, s->run_us, path, err) != KL_OK) {
@@ -188,7 +194,7 @@ static enum kl_rc follow_run(struct look *l, const struct kl_backup_schedule *s,
     }
     struct outcome o = {.key = kl__backup_key(path, key).ptr};
     kl__jobs_each(l->engine->jobs, look_at_job, &o);
-    if (!o.found) { /* the server ended before there was one */
+    if (!o.found) { /* the server stopped before the job was submitted */
         return submit_run(l, s, path, err);
     }
     if (o.status == KL__JOB_COMPLETED) {
@@ -199,14 +205,15 @@ static enum kl_rc follow_run(struct look *l, const struct kl_backup_schedule *s,
     if (o.status == KL__JOB_FAILED || o.status == KL__JOB_CANCELLED) {
         char whole[KL_BACKUP_PATH_MAX];
         if (!kl__backup_is_remote(path) && kl_backup_path(l->rules, kl_slice_str(path), whole, err) == KL_OK) {
-            rmdir(whole); /* an empty folder */
+            rmdir(whole); /* succeeds only if the directory is empty */
         }
         return note_failure(l, s, o.error, o.status == KL__JOB_FAILED, err);
     }
     return KL_OK;
 }
 
-/* A clock that was set back leaves the next time too far ahead. */
+/* Starts a run if the schedule is due. If the next run is more than one interval away, the clock was set back, and that
+ * time is recomputed. */
 static enum kl_rc look_at_time(struct look *l, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct change c = {.schedule = s, .set = begin_run, .now_us = l->now_us};
     char path[KL_BACKUP_PATH_MAX];
@@ -223,13 +230,15 @@ static enum kl_rc look_at_time(struct look *l, const struct kl_backup_schedule *
     begun.run_us = l->now_us;
     return kl__schedule_path(l->engine, l->rules, &begun, l->now_us, path, err) == KL_OK
                ? submit_run(l, &begun, path, err)
-               : KL_OK; /* the next look says what is wrong */
+               : KL_OK;
 }
 
+/* Advances one schedule, logs unexpected errors, and counts the schedule if it is failing. */
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct look *l = ctx;
     enum kl_rc rc = s->run_us != 0 ? follow_run(l, s, err) : !s->paused ? look_at_time(l, s, err) : KL_OK;
-    bool said = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL; /* housekeeping tells of a full disk */
+    /* housekeeping already reports a full disk */
+    bool said = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL;
     if (!said && !l->engine->stopping) {
         kl_log_error(TARGET, "backup schedule %.*s: %s", KL_FMT(s->name), err->msg);
     }
@@ -242,7 +251,8 @@ void kl__schedules_look(struct kl_engine *e) {
     struct look l = {.engine = e, .now_us = kl_clock_wall_us()};
     struct kl_arena arena;
     struct kl_err err;
-    if (!kl__jobs_are_known(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) { /* no run could begin */
+    if (!kl__jobs_are_known(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) {
+        /* no backup could start in these states */
         return;
     }
     kl_err_clear(&err);
@@ -261,7 +271,7 @@ void kl__schedules_look(struct kl_engine *e) {
     kl_arena_deinit(&arena);
 }
 
-/* ---- old backups ---- */
+/* ---- removing old backups ---- */
 
 struct cleanup {
     struct kl_engine *engine;
@@ -270,7 +280,8 @@ struct cleanup {
     struct kl_backup_schedule schedule;
     bool found;
     unsigned removed;
-    size_t passed; /* the oldest ones, which a server that is away may have: they go after a later backup */
+    /* number of oldest backups skipped because an unreachable node may have them; a later cleanup removes them */
+    size_t passed;
 };
 
 static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
@@ -283,14 +294,16 @@ static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, s
     return KL_OK;
 }
 
-/* Each server that has led while the job ran may have a part. */
+/* Removes a backup's directory on all nodes, because each node that was the leader while the job ran may have a part of
+ * it. */
 static enum kl_rc remove_folder(struct cleanup *c, const char *path, struct kl_slice job, struct kl_err *err) {
     kl_autofree char *id = kl_xprintf("%.*s", KL_FMT(job));
     KL_TRY(kl_backup_remove_made(c->rules, path, job, err));
     return c->engine->cluster != NULL ? kl__peer_remove_backup(c->engine, path, id, err) : KL_OK;
 }
 
-/* Removes the backup, or finds that there is none which the schedule has made. KL_E_AGAIN: that cannot be said now. */
+/* Removes a recorded backup, unless the backup at its path is corrupt or was created by another job. Returns KL_E_AGAIN
+ * if an unreachable node may have it. */
 static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *m, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX];
     struct kl__backup_listed list;
@@ -313,7 +326,8 @@ static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *
                                       : remove_folder(c, path, m->job, err);
 }
 
-/* KL_E_END: there are no more than the schedule keeps, or none can go now. */
+/* Removes the oldest backup beyond the number that the schedule keeps. Returns KL_E_END if there is no such backup, or
+ * if none can be removed now. */
 static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX];
     struct kl__backup_listed list;
@@ -324,16 +338,19 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     if (!c->found || s->keep == 0 || s->n_made <= s->keep + c->passed) {
         return KL_E_END;
     }
-    if (kl__job_under_way(c->engine, KL__RESTORE_KEY)) { /* maybe of the oldest, which goes after the next backup */
+    if (kl__job_under_way(c->engine, KL__RESTORE_KEY)) {
+        /* the restore may be reading the oldest backup, so leave it to the next cleanup */
         return KL_E_END;
     }
     const struct kl_backup_made *newest = &s->made[s->n_made - 1], *goes = &s->made[c->passed];
     KL_TRY(kl__schedule_path(c->engine, c->rules, s, newest->at_us, path, err));
     enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, &list, err);
-    if (rc == KL_E_NOT_FOUND && list.away != 0) { /* an older one may be the only one */
+    if (rc == KL_E_NOT_FOUND && list.away != 0) {
+        /* the newest backup cannot be confirmed, so an older one may be the only one left */
         return KL_E_END;
     }
-    if (rc == KL_E_NOT_FOUND) { /* somebody has taken it away: it does not count */
+    if (rc == KL_E_NOT_FOUND) {
+        /* the newest backup was deleted externally, so forget it instead of removing an older one */
         goes = newest;
     } else if (rc != KL_OK || (rc = remove_backup(c, goes, err)) != KL_OK) {
         c->passed += rc == KL_E_AGAIN;
@@ -346,6 +363,8 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
 }
 
+/* Runs the backup_cleanup job, which removes the backups that exceed the schedule's retention count. Returns
+ * KL_E_UNCHANGED if it removed none. */
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     struct cleanup c = {.engine = e, .job = job, .rules = &location->rules};

@@ -1,41 +1,51 @@
-/* Backup schedules at work. Their records: catalog/catalog.h.
+/* Execution of backup schedules. Their records are defined in catalog/catalog.h. A run has these steps:
  *
- *   due ──> a record of the run ──> a job `backup` into a folder named after schedule and moment
- *              ^                       │ failed: after a pause, with a new moment
- *              └── the next regular time ── whole: recorded ──> a job `backup_cleanup`: the oldest go
+ *   1. When the schedule is due, the start of the run is recorded.
+ *   2. A `backup` job writes to a directory that is named after the schedule and the start time.
+ *   3. If the job fails, a new run with a new start time begins after a delay. If it succeeds, the backup is
+ *      recorded, a `backup_cleanup` job removes the oldest ones, and the schedule waits for its next regular time.
  *
- * The background thread looks once a second and compares the records with the list of jobs, so that each step is
- * repeated or continued after whatever ended the server. A time that passed meanwhile is made up once, the next one is
- * in step with the first again.
+ * Once a second, the background thread compares the schedule records with the list of jobs, so each step is repeated or
+ * resumed after a crash or restart. If runs were missed in the meantime, one backup is made, and later runs return to
+ * the original times.
  *
- * A backup says which job made it. Only those that the schedule has recorded, and that still say so, are removed. */
+ * A backup's manifest names the job that created it. Cleanup removes a backup only if the schedule has recorded it and
+ * the manifest still names the recorded job. */
 #ifndef KL_ENGINE_BACKUP_SCHEDULE_H
 #define KL_ENGINE_BACKUP_SCHEDULE_H
 
 #include "engine/backup/backup.h"
 
-/* On the background thread, once a second. */
+/* Starts the runs that are due, and records the results of finished ones. Called once a second on the background
+ * thread. */
 void kl__schedules_look(struct kl_engine *e);
 extern const struct kl__job_kind kl__backup_cleanup_kind;
-/* The first regular time after `us`. */
+/* Returns the schedule's first regular run time after `us`. */
 int64_t kl__schedule_after(const struct kl_backup_schedule *s, int64_t us);
-/* Where the backup of that moment lies. KL_E_NOT_FOUND: the storage is gone. */
+/* Builds the location of the backup that the schedule started at `at_us`. Returns KL_E_NOT_FOUND if its storage no
+ * longer exists. */
 enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *rules,
     const struct kl_backup_schedule *s, int64_t at_us, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
 
-/* Without its state: what it has made belongs to the server that made it. */
+/* Returns a shallow copy of the schedule without its run state, because its backups belong to the server that created
+ * them. */
 struct kl_backup_schedule kl__schedule_plain(const struct kl_backup_schedule *s);
-/* One that is active begins its next run at once. */
+/* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata
+ * writer thread. Returns KL_E_NOT_FOUND if the schedule was dropped. */
 enum kl_rc kl__schedule_hurry(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
 
 /* ---- schedules WITH LOG (log_reader.c) ---- */
+/* Creates an empty set of log readers. The caller frees it with kl__log_readers_free. */
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e);
-void kl__log_readers_free(struct kl__log_readers *all); /* before the store is closed */
-/* A thread of its own reads the store's log for them: on the background thread, once a second. */
+void kl__log_readers_free(struct kl__log_readers *all); /* Frees all log readers. Call before the store is closed. */
+/* Schedules a pass of the log reader thread, which copies new commits to the backups, unless a pass is already pending.
+ * Called once a second on the background thread. */
 void kl__log_readers_look(struct kl_engine *e);
-/* What was committed until now is with the backups when it returns. On a thread of jobs. */
+/* Writes all commits so far to the logs of the backups, and waits for that pass. Errors are only logged. Call on a job
+ * thread. */
 void kl__log_readers_close(struct kl_engine *e);
-/* The same when the server stops, after that thread has, and a single server's writers. */
+/* Writes the remaining commits to the logs of the backups at shutdown, within a time limit. Call after the log reader
+ * thread has stopped, and on a single server also after the writer threads. */
 void kl__log_readers_end(struct kl_engine *e);
 
 #endif

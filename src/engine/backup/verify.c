@@ -1,5 +1,5 @@
-/* kalamdb-server --verify-backup: every file against its checksum, then every record as a restore would read it.
- * Nothing is written, and no server is needed. */
+/* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
+ * as a restore would. It writes nothing and needs no running server. */
 #include "engine/agents/call_log.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/backup_queries.h"
@@ -16,22 +16,23 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define VALUES_BYTES ((size_t)256 << 20) /* of one row, segment or file */
+#define VALUES_BYTES ((size_t)256 << 20) /* memory limit for decoding one row, segment record or file record */
 
 struct verify {
     struct kl_backup *backup;
     const struct kl_backup_report *to;
     struct kl_arena arena;
-    struct kl_table *table; /* whose rows are read */
-    struct kl_map users;    /* that have rows in it */
-    bool inside;            /* a partition has begun */
+    struct kl_table *table; /* the table whose rows are being read */
+    struct kl_map users;    /* set of the users that have rows in that table */
+    bool inside;            /* a partition record has been read for that table */
     uint64_t rows, archived, dead;
-    uint64_t commits;                                         /* of the log */
-    uint64_t namespaces, tables, accounts, topics, schedules; /* of the whole backup */
-    uint64_t changes, calls, streams, tokens;                 /* the same */
+    uint64_t commits;                                         /* number of commits in the backup's log */
+    uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
+    uint64_t changes, calls, streams, tokens; /* totals of the user records and agent tokens in the backup */
 };
 
-/* Names are those of whoever made the backup: they shall not steer the terminal that shows them. */
+/* Replaces control characters with '?'. Names in a backup are untrusted, and must not inject escape sequences into the
+ * terminal. */
 static void drop_controls(char *text) {
     for (; *text != '\0'; text++) {
         *text = (unsigned char)*text < 0x20 || *text == 0x7f ? '?' : *text;
@@ -49,7 +50,7 @@ static void say(const struct verify *v, const char *fmt, ...) {
     v->to->say(v->to->ctx, text);
 }
 
-/* ---- bytes ---- */
+/* ---- checksums ---- */
 
 static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
     uint64_t all = kl_backup_bytes(v->backup), done = 0;
@@ -82,7 +83,7 @@ static enum kl_rc verify_row(struct verify *v, const struct kl__backup_entry *x,
     return rc == KL_OK ? KL_OK : fail_rows(v, "row", x->seq, err);
 }
 
-/* Whether the copy is the file that the record is about. */
+/* Returns true if the manifest lists file `number` with the given size and checksum. */
 static bool has_file(const struct verify *v, uint32_t number, uint64_t bytes, uint64_t checksum) {
     const struct kl_backup *b = v->backup;
     return number > 0 && number <= b->n_files && b->files[number - 1].bytes == bytes &&
@@ -118,6 +119,7 @@ static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct
     return KL_OK;
 }
 
+/* Checks and counts one entry of a row file according to its kind. */
 static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
     bool has_seq = x->kind == KL__BACKUP_ROW || x->kind == KL__BACKUP_DEAD || x->kind == KL__BACKUP_SEGMENT;
     if (has_seq && (x->seq <= 0 || x->seq > KL_SEQ_MAX)) {
@@ -142,6 +144,7 @@ static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *
     }
 }
 
+/* Checks every record in the row file of v->table. */
 static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *err) {
     struct kl_backup_in *in;
     struct kl_slice bytes;
@@ -160,9 +163,9 @@ static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *er
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* ---- the users' records ---- */
+/* ---- user records ---- */
 
-/* Decodes one record as far as it can be without the others, and counts it. */
+/* Decodes and counts one user record, without checking it against other records. */
 static enum kl_rc verify_user_record(
     void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err) {
     struct verify *v = ctx;
@@ -218,6 +221,7 @@ static enum kl_rc verify_table(struct verify *v, const struct kl__backup_definit
     return rc;
 }
 
+/* Checks and counts one definition, including the row file or user records file that it refers to. */
 static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct verify *v = ctx;
     struct kl_backup_schedule s;
@@ -254,7 +258,7 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     }
 }
 
-/* ---- what was committed after it ---- */
+/* ---- the backup's log ---- */
 
 static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err *err) {
     struct verify *v = ctx;
@@ -271,6 +275,7 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Decodes every commit in the backup's log, and reports their number and the time at which the log ends. */
 static enum kl_rc verify_log_files(struct verify *v, struct kl__log_folder *folder, struct kl_err *err) {
     struct kl__log_file *files;
     struct kl_buf moment = {0};
@@ -303,6 +308,7 @@ static enum kl_rc verify_log(struct verify *v, struct kl_err *err) {
     return rc;
 }
 
+/* Reports what the backup covers, when it was taken, and which server version created it. */
 static void describe_backup(const struct verify *v) {
     const struct kl_backup_about *a = kl_backup_about(v->backup);
     struct kl_buf moment = {0};
@@ -320,6 +326,7 @@ static void describe_backup(const struct verify *v) {
     kl_buf_deinit(&moment);
 }
 
+/* Verifies the checksums, records and log of the backup, and reports the totals. */
 static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
     describe_backup(v);
     KL_TRY(verify_files(v, err));
@@ -342,7 +349,7 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
 enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_report *to, struct kl_err *err) {
     static const struct kl_backup_rules anywhere = {.base = "/"};
     struct verify v = {.to = to};
-    char *real = realpath(path, NULL); /* whoever has a shell may use symbolic links */
+    char *real = realpath(path, NULL); /* a user with shell access may use symbolic links */
     if (real == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "There is no backup in %s that can be read: %s", path, strerror(errno));
     }
