@@ -1,28 +1,31 @@
-/* How cached partitions and their indexes come to have what the store has, and keep it.
+/* Loads cached partitions and their indexes, and keeps them consistent with the store.
  *
- * Time. _seq rises with the commits of a shard, and each commit records the highest one. So a snapshot of the store
- * tells its own moment as a number, and a reader sees the versions and deletions up to that number. Changes come into
- * memory before their commit, where no snapshot sees them yet. Memory is thus never behind the store: readers wait for
- * no writer, and may mix both in one statement. When a commit fails, the partitions that it has touched are dropped
- * before the next one can show its changes.
+ * Visibility: _seq increases with each commit of a shard, and each commit records its highest _seq. A store snapshot
+ * thus corresponds to a number, and a reader sees the row versions and deletions up to that number. Changes are applied
+ * to the cache before they commit, while no snapshot can see them yet. The cache is therefore never behind the store,
+ * so readers never wait for a writer and can combine both in one statement. If a commit fails, the partitions that it
+ * changed are dropped before the next commit could make those changes visible.
  *
- * Loading. A partition is entered first, so that commits which begin from then on put their changes into its backlog.
- * When the earlier ones have ended a snapshot is read; then the backlog is applied, without what the snapshot had. An
- * index is built from the rows in memory, with a backlog in the same way.
+ * Loading: the partition is first added to the cache, so that later commits append their changes to its backlog. Once
+ * all earlier commits have ended, the loader reads a snapshot, and then applies the backlog entries that the snapshot
+ * did not include. An index is built from the cached rows, using the backlog in the same manner.
  *
- * Dead rows stay. When they are half of a partition it is dropped, and loaded again if it is still read. */
+ * Dead rows are never removed. When they make up half of a partition, it is dropped, and is loaded again if it is still
+ * being read. */
 #include "engine/cache/index_cache.h"
 #include "engine/cache/internal.h"
 
 #include <stdlib.h>
 
 #define BACKLOG_BYTES ((size_t)64 << 20)
-#define DEAD_ROWS 8192 /* a small partition that changes often may have so many more */
+/* allowed excess of dead over live rows, so that a small, busy partition is not dropped constantly */
+#define DEAD_ROWS 8192
 #define ENTRY_BYTES_GUESS 80
 
-/* ---- one change; the partition's lock is held ---- */
+/* ---- applying one change; the caller holds the partition's lock ---- */
 
-/* copy: the row is not in a chunk. */
+/* Appends a change to the backlog, or sets p->overflow if the backlog is full. `copy` must be true if the row's bytes
+ * are not in a chunk. */
 static void keep_for_later(
     struct kl__cached_partition *p, int64_t seq, int64_t prev_seq, struct kl_slice row, bool copy) {
     size_t bytes = sizeof(struct kl__backlog) + (copy ? row.len : 0);
@@ -51,7 +54,8 @@ static void end_backlog(struct kl__cached_partition *p) {
     p->loading = p->overflow = false;
 }
 
-/* c->row becomes the copy, and c->old_row is set. False: the partition has to be dropped. */
+/* Applies a change to the cached rows. Points c->row at the cached copy and sets c->old_row. Returns false if the
+ * partition must be dropped. */
 static bool change_rows(struct kl__cached_partition *p, struct kl__index_change *c) {
     if (c->seq <= p->newest || (c->prev_seq > 0 && !kl__cached_rows_kill(p, c->prev_seq, c->seq, &c->old_row))) {
         return false;
@@ -60,6 +64,8 @@ static bool change_rows(struct kl__cached_partition *p, struct kl__index_change 
     return c->row.len == 0 || kl__cached_rows_append(p, c->seq, &c->row);
 }
 
+/* Applies a change to the partition's rows and indexes, and adds it to the backlog during a load. Returns false if the
+ * partition must be dropped, because the change cannot be applied or too many rows are dead. */
 static bool take_change(struct kl__cached_partition *p, const struct kl_change *change, int64_t committed) {
     struct kl__index_change c = {.table = change->table,
         .seq = change->seq,
@@ -84,7 +90,8 @@ static struct kl_slice owner_of(const struct kl_change *c) {
     return c->table->type == KL_TABLE_USER ? c->user : KL_SLICE_NONE;
 }
 
-/* The partition of changes[*at] if it is cached, and *at moves behind the run of changes that are about it. */
+/* Advances *at past the consecutive changes that affect the same partition as changes[*at]. Returns a reference to that
+ * partition, or NULL if it is not cached. */
 static struct kl__cached_partition *next_run(
     struct kl__partition_cache *r, const struct kl__cache_commit *c, size_t *at) {
     const struct kl_change *first = &c->changes[*at];

@@ -1,4 +1,4 @@
-/* The memory of column vectors: made and freed. column_cache.c says which are kept. */
+/* Allocates and frees column vectors. column_cache.c decides which of them are cached. */
 #include "engine/cache/column_cache.h"
 
 #include <stdlib.h>

@@ -1,8 +1,8 @@
-/* The rows of a cached partition: their bytes in the order of _seq, in chunks of at most a thousand.
+/* Stores the rows of a cached partition in _seq order, in chunks of at most KL__CHUNK_ROWS rows.
  *
- * Versions never change and _seq rises with the commits. So a new version is appended, and one that was replaced or
- * removed is marked with the _seq of that change. Readers take no lock: chunks and the list of chunks never move while
- * anybody may read, and an old list is kept until the partition is freed. */
+ * Row versions are immutable, and _seq increases with each commit. A new version is therefore appended, and a replaced
+ * or deleted version is marked with the _seq of that change. Readers take no lock: chunks never move, and when the
+ * chunk list grows, the old list is kept until the partition is freed. */
 #include "engine/cache/internal.h"
 
 #include <stdlib.h>
@@ -10,8 +10,8 @@
 
 #define FIRST_BYTES ((size_t)8 << 10)
 #define SMALL_BYTES ((size_t)256 << 10)
-#define CHUNK_BYTES ((size_t)2 << 20) /* a page of the large kind: a scan has few addresses to look up */
-#define ROWS_AHEAD 3                  /* of a scan: the start of that row is fetched already */
+#define CHUNK_BYTES ((size_t)2 << 20) /* the size of a huge page, which reduces TLB misses during a scan */
+#define ROWS_AHEAD 3                  /* number of rows by which a scan prefetches ahead */
 
 struct kl__old_chunks {
     struct kl__old_chunks *next;
@@ -29,10 +29,12 @@ static char *chunk_bytes(size_t cap) {
     return bytes;
 }
 
-/* NULL: no room. */
+/* Allocates a chunk that fits a row of row_bytes, sized from the partition's average row size. Returns NULL if the
+ * cache has no space. */
 static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition *p, size_t row_bytes) {
     size_t expected = p->rows > 0 ? p->row_bytes / p->rows * KL__CHUNK_ROWS * 9 / 8 : FIRST_BYTES;
-    size_t most = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes)); /* at most half of all is free */
+    /* keeps at most half of the allocated space unused */
+    size_t most = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
     size_t cap = KL_MAX(row_bytes, KL_MIN(most, KL_MAX(FIRST_BYTES, expected)));
     if (!kl__cached_partition_charge(p, sizeof(struct kl__cached_partition_chunk) + cap)) {
         return NULL;
@@ -43,7 +45,7 @@ static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition 
     return c;
 }
 
-/* Once it has a row. */
+/* Appends a chunk to the partition's list, which makes it visible to readers. The chunk must already contain a row. */
 static void publish_chunk(struct kl__cached_partition *p, struct kl__cached_partition_chunk *c) {
     size_t n = p->n_chunks;
     if (n == p->cap_chunks) {
@@ -101,14 +103,15 @@ void kl__cached_rows_free(struct kl__cached_partition *p) {
     }
 }
 
-/* ---- by _seq ---- */
+/* ---- lookup by _seq ---- */
 
-/* The first row whose _seq is above some number. */
+/* The position of a row in a cached partition, as found by first_above. */
 struct found {
-    struct kl__cached_partition_chunk *chunk; /* NULL: there is none */
-    size_t k, i;                              /* the chunk's number, or that of all chunks; the row's in it */
+    struct kl__cached_partition_chunk *chunk; /* the row's chunk, or NULL if there is no such row */
+    size_t k, i; /* index of the chunk (the chunk count if there is none), and of the row within it */
 };
 
+/* Returns the position of the first row whose _seq is greater than `seq`, using binary search. */
 static struct found first_above(const struct kl__cached_partition *p, int64_t seq) {
     size_t n_chunks = atomic_load_explicit(&p->n_chunks, memory_order_acquire), lo = 0, hi = n_chunks;
     struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
@@ -122,7 +125,7 @@ static struct found first_above(const struct kl__cached_partition *p, int64_t se
         }
     }
     struct found f = {.chunk = lo < n_chunks ? chunks[lo] : NULL, .k = lo};
-    for (size_t n = f.chunk != NULL ? f.chunk->n : 0; n > 1; n -= n / 2) { /* without a branch to guess wrong */
+    for (size_t n = f.chunk != NULL ? f.chunk->n : 0; n > 1; n -= n / 2) { /* branchless binary search */
         f.i += f.chunk->seq[f.i + n / 2 - 1] <= seq ? n / 2 : 0;
     }
     return f;
@@ -154,7 +157,7 @@ bool kl__cached_rows_kill(struct kl__cached_partition *p, int64_t seq, int64_t b
     return true;
 }
 
-/* ---- walking ---- */
+/* ---- iteration ---- */
 
 static size_t rows_of(
     const struct kl__cached_partition_pos *pos, struct kl__cached_partition_chunk *const *chunks, size_t k) {
@@ -167,7 +170,7 @@ void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t st
     struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
     *ret = (struct kl__cached_partition_pos){
         .stamp = stamp, .n_chunks = end.k + (end.i > 0), .last_n = end.i, .backward = backward};
-    if (end.i == 0 && end.k > 0) { /* rows may have come into that chunk since the search */
+    if (end.i == 0 && end.k > 0) { /* exclude rows that were appended to the last chunk after the search */
         const struct kl__cached_partition_chunk *c = chunks[end.k - 1];
         for (ret->last_n = c->n; ret->last_n > 0 && c->seq[ret->last_n - 1] > stamp; ret->last_n--) {
         }
@@ -178,14 +181,14 @@ void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t st
     }
     struct found first = first_above(p, after);
     ret->chunk = first.k + 1;
-    if (first.k < ret->n_chunks && first.chunk != NULL) { /* stand in that chunk */
+    if (first.k < ret->n_chunks && first.chunk != NULL) { /* start in the chunk that holds the first row */
         ret->at = first.chunk;
         ret->end = rows_of(ret, chunks, first.k);
         ret->i = KL_MIN(first.i, ret->end);
     }
 }
 
-/* The next chunk in the direction of the walk; false at the end. */
+/* Moves to the next chunk in the direction of the iteration. Returns false at the end. */
 static bool next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos) {
     struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
     if (pos->backward ? pos->chunk == 0 : pos->chunk >= pos->n_chunks) {
@@ -198,9 +201,10 @@ static bool next_chunk(const struct kl__cached_partition *p, struct kl__cached_p
     return true;
 }
 
-/* Long rows begin where the processor does not expect it. */
+/* Prefetches the start of an upcoming row, because the hardware prefetcher cannot predict where long rows begin. */
 static inline void expect_row(const struct kl__cached_partition_chunk *c, const struct kl__cached_partition_pos *pos) {
-    size_t i = pos->backward ? pos->i - ROWS_AHEAD : pos->i + ROWS_AHEAD; /* before the first: larger than any */
+    /* wraps around before row 0 and fails the check below */
+    size_t i = pos->backward ? pos->i - ROWS_AHEAD : pos->i + ROWS_AHEAD;
     if (i < pos->end) {
         const char *row = c->bytes + c->rows[i].at;
         __builtin_prefetch(row);

@@ -1,15 +1,15 @@
-/* Columns of cached partitions as vectors, one for each chunk and column that a scan has asked for.
+/* Caches column vectors of cached partitions, one for each chunk and column that a scan has requested.
  *
- * A version of a row never changes and never leaves its chunk, so no commit voids a vector: which rows are live is
- * asked of the chunk, by each scan. Only the vectors of the last chunk get too short, and are made again.
+ * A row version never changes or leaves its chunk, so commits never invalidate a vector; each scan checks in the chunk
+ * which rows are live. Only the vectors of the last chunk can become too short, and they are then rebuilt.
  *
- * Values depend on the table's definition. All vectors of a partition are of one struct kl_table, and a scan that comes
- * with another one drops them. Their bytes count as the partition's, and go with it. */
+ * Decoded values depend on the table definition. All vectors of a partition belong to one struct kl_table, and a scan
+ * that uses a different one discards them. Their memory is charged to the partition and freed with it. */
 #include "engine/cache/internal.h"
 
 #include <stdlib.h>
 
-#define SPARE_PART 32 /* of the cache */
+#define SPARE_PART 32 /* vectors must leave 1/32 of the cache free */
 
 static size_t bytes_of(const struct kl__cached_column *c) {
     return c != NULL ? sizeof(*c) + c->n * (kl_cell_size(c->vector.form) + (c->vector.nulls != NULL)) + c->arena.used
@@ -36,7 +36,8 @@ struct kl__cached_column *kl__column_cache_get(
     return found;
 }
 
-/* The table lives as long as c->table names it, since there is a column then. */
+/* Stores a vector in the cache, replacing any previous one. c->table needs no reference of its own, because it is set
+ * only while a cached vector holds one. */
 static void keep_column(struct kl__column_cache *c, struct kl__cached_column *column) {
     if (c->table == NULL) {
         c->table = column->table;
@@ -53,7 +54,8 @@ static void keep_column(struct kl__column_cache *c, struct kl__cached_column *co
     column->refs++;
 }
 
-/* Vectors leave room for new rows: a partition that cannot take one is given up. */
+/* Charges memory for a vector, but only if spare space remains for new rows, because a partition that cannot append a
+ * row is dropped. */
 static bool take_room(struct kl__cached_partition *p, size_t bytes) {
     size_t spare = p->cache->max_bytes / SPARE_PART;
     bool fits = kl__cached_partition_charge(p, bytes + spare);

@@ -1,54 +1,59 @@
-/* Columns of cached partitions as vectors (docs/adr/069). Any thread. */
+/* Column vectors for cached partitions (docs/adr/069). The cache may be used from any thread. */
 #ifndef KL_ENGINE_CACHE_COLUMN_CACHE_H
 #define KL_ENGINE_CACHE_COLUMN_CACHE_H
 
 #include "engine/cache/cache.h"
 #include "types/row_batch.h"
 
-#define KL__PSEUDO_COLS 4 /* columns with numbers below 0, as KL_COL_SEQ */
+#define KL__PSEUDO_COLS 4 /* number of pseudo columns, which have negative column numbers (such as KL_COL_SEQ) */
 
-/* One column of the first n rows of a chunk, dead ones too. It never changes once it is kept. */
+/* The values of one column for the first n rows of a chunk, including dead rows. Immutable once it is in the cache. */
 struct kl__cached_column {
     _Atomic uint32_t refs;
-    struct kl_table *table; /* counted: as what its rows were read */
+    struct kl_table *table; /* table definition with which the rows were decoded; holds a reference */
     int col;
     size_t chunk, n;
-    struct kl_column_vector vector; /* borrows from the chunk, the table and the arena */
+    struct kl_column_vector vector; /* the values, which may point into the chunk, the table or the arena */
     struct kl_arena arena;
 };
-/* With cells of zeros, and no NULL. */
+/* Creates a column vector of n zeroed, non-NULL cells. The caller holds the only reference. */
 struct kl__cached_column *kl__cached_column_new(struct kl_table *t, int col, size_t chunk, size_t n);
-void kl__cached_column_release(struct kl__cached_column *c); /* accepts NULL */
+/* Releases a reference, and frees the vector after the last one. Accepts NULL. */
+void kl__cached_column_release(struct kl__cached_column *c);
 
-/* ---- those of one partition ---- */
+/* ---- the column vectors of one partition ---- */
 struct kl__column_chunks {
-    struct kl__cached_column **at; /* by chunk; NULL: none */
+    struct kl__cached_column **at; /* vectors indexed by chunk number; an element is NULL if it is not cached */
     size_t n;
 };
 struct kl__column_cache {
-    pthread_mutex_t lock;         /* before the cache's */
-    const struct kl_table *table; /* that of all its columns; NULL: there are none */
-    struct kl__column_chunks *of; /* by column */
+    pthread_mutex_t lock;         /* acquired before the partition cache's lock */
+    const struct kl_table *table; /* table definition that all vectors share, or NULL if there are no vectors */
+    struct kl__column_chunks *of; /* vector lists, indexed by column number plus KL__PSEUDO_COLS */
     size_t n_cols, bytes;
 };
+/* Initializes an empty column cache. */
 void kl__column_cache_init(struct kl__column_cache *c);
+/* Releases all vectors and destroys the lock. */
 void kl__column_cache_deinit(struct kl__column_cache *c);
-void kl__column_cache_clear(struct kl__column_cache *c); /* with its lock; refunds nothing */
-/* One with at least n rows, to be released; NULL: none is kept. */
+/* Releases all vectors without refunding their bytes to the budget. The caller holds c->lock. */
+void kl__column_cache_clear(struct kl__column_cache *c);
+/* Returns a reference to a cached vector with at least n rows, or NULL if there is none. The caller releases it. */
 struct kl__cached_column *kl__column_cache_get(
     struct kl__cached_partition *p, const struct kl_table *t, int col, size_t chunk, size_t n);
-/* Keeps it, too, if there is room. */
+/* Adds a vector to the cache if there is space. The cache takes its own reference, and the caller's remains valid. */
 void kl__column_cache_put(struct kl__cached_partition *p, struct kl__cached_column *c);
 
 /* ---- chunks (cached_rows.c) ---- */
-/* Walks to the end of a chunk, which is pos->at from then on. ret gets the places of the rows that were live at the
- * stamp and have a _seq above `after`. False at the end of the walk. */
+/* Advances the iterator to the end of a chunk, which becomes pos->at. Stores in `ret` the positions of the chunk's rows
+ * that are live at the stamp and have a _seq above `after`. Returns false at the end of the iteration. */
 bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
     int64_t after, struct kl_row_batch *ret);
+/* Returns the index of the iterator's current chunk. */
 static inline size_t kl__cached_partition_chunk_number(const struct kl__cached_partition_pos *pos) {
     return pos->chunk - !pos->backward;
 }
-/* The row at a place below pos->end, live or not. */
+/* Returns the row at position `at` of the current chunk, whether or not it is live. `at` must be less than pos->end. */
 struct kl_slice kl__cached_partition_row_at(const struct kl__cached_partition_pos *pos, size_t at, int64_t *ret_seq);
 
 #endif

@@ -1,16 +1,16 @@
-/* The entries of a key or index of a cached partition: sorted by key and _seq, in pages, under one sorted list of
- * pages.
+/* The in-memory primary key or index of a cached partition. Entries are sorted by key and _seq, and are stored in pages
+ * under a single sorted page list.
  *
- * An entry is made from the row in memory and points at it, so whatever keeps the rows right keeps the index right. It
- * is born with its row's _seq, and is marked with that of the change that ends it. A page's summary tells how many of
- * its entries live, so that counting looks only at the pages at both ends and at those that changed after the reader's
- * stamp.
+ * Each entry is derived from a cached row and points to it, so the index stays correct as long as the rows do. An entry
+ * becomes visible at its row's _seq, and is marked dead with the _seq of the change that removes the row. Each page
+ * tracks its number of live entries, so a count needs to examine only the pages at both ends of the range and those
+ * that changed after the reader's stamp.
  *
- * Dead entries are removed from a page when it has many, but not those that an open reader may see. A reader that comes
- * later with a stamp before the removal is turned away, and reads the store.
+ * When a page has many dead entries, those that no open reader can see are removed. A later reader whose stamp precedes
+ * such a removal is rejected, and reads the store instead.
  *
- * Readers share a latch while they copy a stretch of entries; the writer holds it for one change. Keys and rows never
- * move, and stay until the partition is freed. */
+ * Readers hold the latch in shared mode while they copy a run of entries, and the writer thread holds it exclusively
+ * for one change. Keys and rows never move, and remain valid until the partition is freed. */
 #include "engine/cache/index_cache.h"
 
 #include "engine/cache/internal.h"
@@ -18,23 +18,26 @@
 #include <stdlib.h>
 
 #define PAGE_ENTRIES 128
-#define BUILT_ENTRIES 112 /* of a new page */
-#define MANY_DEAD 16      /* of a page */
+#define BUILT_ENTRIES 112 /* number of entries in a newly built page */
+#define MANY_DEAD 16      /* number of dead entries in a page that triggers pruning */
 #define KEYS_FIRST_BYTES ((size_t)2 << 10)
 #define KEYS_MOST_BYTES ((size_t)256 << 10)
-#define GRACE_MS 20 /* between a statement's snapshot and its opening of the index */
+/* time that a statement has between taking its snapshot and opening the index, before pruning may affect it */
+#define GRACE_MS 20
 
 struct entry {
-    uint64_t head[2];  /* the key's first bytes as numbers: most comparisons need no more */
-    int64_t seq, dead; /* dead 0: it lives */
+    uint64_t head[2];  /* the first 16 bytes of the key as integers, which decide most comparisons */
+    int64_t seq, dead; /* _seq of the row, and of the change that removed it (0 while the row is live) */
     const char *key, *row;
     uint32_t key_len, row_len;
 };
 struct page {
-    struct entry low;      /* not above its entries, and above those of the page before; of no use in the first page */
-    struct entry *entries; /* room for PAGE_ENTRIES */
+    /* separator: at most this page's first entry, and above all entries of the previous page; unused in the first
+     * page */
+    struct entry low;
+    struct entry *entries; /* array with a capacity of PAGE_ENTRIES */
     uint32_t n, n_dead;
-    int64_t changed; /* no entry was born or has died after this */
+    int64_t changed; /* no entry of the page was inserted or marked dead after this _seq */
 };
 #define PAGE_BYTES (PAGE_ENTRIES * sizeof(struct entry) + 2 * sizeof(struct page))
 struct keys {
@@ -48,27 +51,27 @@ struct columns {
 };
 
 struct kl__cached_index {
-    struct kl__cached_index *next; /* of the partition */
+    struct kl__cached_index *next; /* next index of the same partition */
     struct kl__cached_partition *partition;
     uint32_t id;
     size_t n_cols;
-    struct kl_layout_col cols[KL_INDEX_COLS_MAX]; /* as they were when it was built */
-    /* guarded by the partition's lock */
+    struct kl_layout_col cols[KL_INDEX_COLS_MAX]; /* the column definitions at the time the index was built */
+    /* protected by the partition's lock */
     struct keys *keys;
     size_t bytes;
-    /* guarded by the latch */
+    /* protected by the latch */
     pthread_rwlock_t latch;
-    struct page *pages; /* at least one */
+    struct page *pages; /* sorted array of pages; always has at least one */
     size_t n_pages, cap_pages;
-    size_t hand; /* the page that was last looked at for dead entries */
-    /* guarded by readers_lock, a leaf */
+    size_t hand; /* the page that prune_next checked most recently */
+    /* protected by readers_lock, under which no other lock is acquired */
     pthread_mutex_t readers_lock;
     struct kl__index_reader *readers;
-    _Atomic int64_t since; /* the earliest stamp that it is right for; GIVEN_UP: none any more */
+    _Atomic int64_t since; /* earliest stamp that the index can serve, or INVALIDATED if it can serve none */
 };
 #define GIVEN_UP INT64_MAX
 
-/* ---- order ---- */
+/* ---- ordering and search ---- */
 
 static struct entry make_entry(struct kl_slice key, int64_t seq) {
     struct entry e = {.seq = seq, .key = key.ptr, .key_len = (uint32_t)key.len};
@@ -94,12 +97,12 @@ static inline bool is_before(const struct entry *a, const struct entry *b) {
 
 static int compare_entries(const void *a, const void *b) { return is_before(a, b) ? -1 : a != b; }
 
-/* Between two entries; i may be the number of entries of the page. */
+/* A position between two entries. `i` may equal the number of entries in the page. */
 struct position {
     size_t page, i;
 };
 
-/* Before the first entry that is not before `e`, in the page where `e` belongs. */
+/* Returns the position of the first entry that is not less than `e`, within the page where `e` belongs. */
 static struct position search(const struct kl__cached_index *x, const struct entry *e) {
     struct position at = {0, 0};
     for (size_t n = x->n_pages; n > 1; n -= n / 2) {
@@ -108,7 +111,7 @@ static struct position search(const struct kl__cached_index *x, const struct ent
     const struct page *p = &x->pages[at.page];
     for (size_t end = p->n; at.i < end;) {
         size_t mid = (at.i + end) / 2;
-        __builtin_prefetch(&p->entries[(at.i + mid) / 2]); /* one of the two is next */
+        __builtin_prefetch(&p->entries[(at.i + mid) / 2]); /* prefetch both candidates for the next probe */
         __builtin_prefetch(&p->entries[(mid + 1 + end) / 2]);
         if (is_before(&p->entries[mid], e)) {
             at.i = mid + 1;
@@ -136,6 +139,8 @@ static inline struct kl__entry hand_out(const struct entry *e) {
     return (struct kl__entry){kl_slice(e->key, e->key_len), e->seq, kl_slice(e->row, e->row_len)};
 }
 
+/* Copies up to `max` live entries into `ret`, starting at `from` and stopping before the key `to`. Returns their
+ * number. The caller holds the latch. */
 static size_t read_forward(const struct kl__index_reader *r, const struct entry *from, struct kl_slice to, size_t most,
     struct kl__entry *ret) {
     const struct kl__cached_index *x = r->index;
@@ -155,6 +160,8 @@ static size_t read_forward(const struct kl__index_reader *r, const struct entry 
     return n;
 }
 
+/* Copies up to `max` live entries that precede `at` into `ret`, in descending order down to the key `from`. Returns
+ * their number. The caller holds the latch. */
 static size_t read_backward(
     const struct kl__index_reader *r, struct position at, struct kl_slice from, size_t most, struct kl__entry *ret) {
     const struct kl__cached_index *x = r->index;
@@ -187,7 +194,8 @@ size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range ran
     return n;
 }
 
-/* Newest first: the dead ones of a key that changes often lie before it. */
+/* Searches backward from the newest entry, because a frequently updated key has many dead entries before the live
+ * one. */
 bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, struct kl__entry *ret) {
     const struct entry end = make_entry(key, r->stamp + 1);
     pthread_rwlock_rdlock(&r->index->latch);
@@ -217,9 +225,10 @@ uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range 
     return KL_MIN(n, most);
 }
 
-/* ---- definitions ---- */
+/* ---- index definitions ---- */
 
-/* None: the table has no such index. */
+/* Returns the columns of an index, or of the primary key if `id` is 0. The list is empty if the table has no such
+ * B-tree index. */
 static struct columns columns_of(const struct kl_table *t, uint32_t id) {
     const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
     struct columns c = {.n = id == 0 ? t->n_pk : ix != NULL && ix->method == KL_INDEX_BTREE ? ix->n_cols : 0};
@@ -229,7 +238,8 @@ static struct columns columns_of(const struct kl_table *t, uint32_t id) {
     return c;
 }
 
-/* Whether this version of the table gives rows the keys that the index has for them. */
+/* Returns true if the index's columns have the same ids and types in this table version, so that rows encode to the
+ * same keys. */
 static bool fits_table(const struct kl__cached_index *x, const struct kl_table *t, const struct columns *c) {
     for (size_t i = 0; i < c->n && c->n == x->n_cols; i++) {
         const struct kl_column *col = &t->cols[c->at[i]];
@@ -287,7 +297,7 @@ void kl__index_reader_close(struct kl__index_reader *r) {
     }
 }
 
-/* ---- making entries ---- */
+/* ---- creating entries ---- */
 
 static bool charge_index(struct kl__cached_index *x, size_t bytes) {
     bool fits = kl__cached_partition_charge(x->partition, bytes);
@@ -295,12 +305,12 @@ static bool charge_index(struct kl__cached_index *x, size_t bytes) {
     return fits;
 }
 
-/* What makes the keys of rows. */
+/* State for encoding the index keys of rows. */
 struct encoder {
     const struct kl_table *table;
     struct columns cols;
     bool primary;
-    struct kl_arena values; /* that had to be cast */
+    struct kl_arena values; /* holds column values that had to be cast */
     char key[KL_PK_MAX + 1];
 };
 
@@ -311,7 +321,8 @@ static void encoder_init(struct encoder *k, const struct kl_table *t, uint32_t i
     kl_arena_init(&k->values, KL_ROW_MAX_BYTES);
 }
 
-/* The key stays in the encoder until the next one. False: the row has none that this table could give it. */
+/* Builds the index entry for a row. Its key points into the encoder and is valid until the next call. Returns false if
+ * the row cannot be decoded or its key cannot be encoded. */
 static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, struct entry *ret) {
     struct kl_val vals[KL_INDEX_COLS_MAX];
     struct kl_row_view view;
@@ -329,7 +340,7 @@ static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, st
     return rc == KL_OK;
 }
 
-/* Moves the entry's key to where it stays. False: no room. */
+/* Copies the entry's key into the index's permanent key storage. Returns false if there is no space. */
 static bool keep_key(struct kl__cached_index *x, struct entry *e) {
     if (x->keys == NULL || x->keys->cap - x->keys->used < e->key_len) {
         size_t cap = x->keys != NULL ? KL_MIN(2 * x->keys->cap, KEYS_MOST_BYTES) : KEYS_FIRST_BYTES;
@@ -345,7 +356,7 @@ static bool keep_key(struct kl__cached_index *x, struct entry *e) {
     return true;
 }
 
-/* A page with these entries becomes pages[at]; it was paid for. */
+/* Inserts a new page with these entries at pages[at]. The caller has already charged its memory. */
 static void add_page(struct kl__cached_index *x, size_t at, const struct entry *entries, size_t n, int64_t changed) {
     struct page p = {.entries = kl_xmalloc(PAGE_ENTRIES * sizeof(*entries)), .n = (uint32_t)n, .changed = changed};
     for (size_t i = 0; i < n; i++) {
@@ -358,9 +369,9 @@ static void add_page(struct kl__cached_index *x, size_t at, const struct entry *
     x->pages[at] = p;
 }
 
-/* ---- changing; the latch is held ---- */
+/* ---- modifying the index; the latch is held exclusively ---- */
 
-/* Removes the dead entries of a page that no reader sees, and the page if none is left. */
+/* Removes the dead entries that no reader can see from a page, and removes the page if it becomes empty. */
 static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed) {
     struct page *p = &x->pages[at];
     int64_t before_grace = kl_snowflake_floor(kl_clock_wall_ms() - GRACE_MS);
@@ -389,7 +400,8 @@ static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed)
     }
 }
 
-/* A page whose entries died together has no later change to prune it. So each change looks at one more, in turn. */
+/* Checks the next page in round-robin order and prunes it if necessary. This reclaims pages whose entries were all
+ * deleted together, and which receive no later change that would prune them. */
 static void prune_next(struct kl__cached_index *x, int64_t committed) {
     x->hand = x->hand + 1 < x->n_pages ? x->hand + 1 : 0;
     const struct page *p = &x->pages[x->hand];
@@ -398,6 +410,8 @@ static void prune_next(struct kl__cached_index *x, int64_t committed) {
     }
 }
 
+/* Inserts an entry, pruning or splitting its page if the page is full. Returns false if there is no space for a new
+ * page. */
 static bool insert_entry(struct kl__cached_index *x, const struct entry *e, int64_t committed) {
     struct position at = search(x, e);
     if (x->pages[at.page].n == PAGE_ENTRIES && x->pages[at.page].n_dead > 0) {
@@ -405,7 +419,7 @@ static bool insert_entry(struct kl__cached_index *x, const struct entry *e, int6
         at = search(x, e);
     }
     struct page *p = &x->pages[at.page];
-    if (p->n == PAGE_ENTRIES) { /* rising keys leave nearly full pages behind */
+    if (p->n == PAGE_ENTRIES) { /* split the page; when appending at the end, leave the old page nearly full */
         size_t stay = at.page + 1 == x->n_pages && at.i == PAGE_ENTRIES ? BUILT_ENTRIES : PAGE_ENTRIES / 2;
         if (!charge_index(x, PAGE_BYTES)) {
             return false;
@@ -454,7 +468,7 @@ bool kl__cached_index_change(struct kl__cached_index *x, const struct kl__index_
     return ok;
 }
 
-/* Frees the entries; returns the bytes that were charged. */
+/* Frees the index's pages and keys, and returns the bytes that were charged for them. */
 static size_t empty_index(struct kl__cached_index *x) {
     size_t bytes = x->bytes;
     while (x->n_pages > 0) {
@@ -470,7 +484,7 @@ static size_t empty_index(struct kl__cached_index *x) {
     return bytes;
 }
 
-/* One that was given up is emptied at a change that finds it without readers. */
+/* An invalidated index is emptied by the first change that finds it without readers. */
 void kl__cached_indexes_change(struct kl__cached_partition *p, const struct kl__index_change *c) {
     for (struct kl__cached_index *x = p->indexes; x != NULL; x = x->next) {
         if (x->bytes == 0 || (x->since != GIVEN_UP && kl__cached_index_change(x, c))) {
@@ -488,7 +502,8 @@ void kl__cached_indexes_change(struct kl__cached_partition *p, const struct kl__
 
 /* ---- building ---- */
 
-/* all: room for every row of the partition. */
+/* Creates the sorted entries of all live rows in `all`, which must have space for every row of the partition. Returns
+ * false on failure. */
 static bool collect_entries(struct kl__cached_index *x, const struct kl_table *t, struct entry *all, size_t *ret_n) {
     struct kl__cached_partition_pos pos;
     struct encoder k;
@@ -537,7 +552,7 @@ struct kl__cached_index *kl__cached_index_new(
     for (; x->n_cols < c.n; x->n_cols++) {
         x->cols[x->n_cols] = (struct kl_layout_col){t->cols[c.at[x->n_cols]].id, t->cols[c.at[x->n_cols]].type};
     }
-    pthread_rwlockattr_init(&attr); /* readers that follow each other would never let a commit in */
+    pthread_rwlockattr_init(&attr); /* prefer writers, or overlapping readers would starve commits */
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
     pthread_rwlock_init(&x->latch, &attr);
     pthread_rwlockattr_destroy(&attr);

@@ -1,42 +1,48 @@
-/* Keys and indexes of cached partitions, in memory. */
+/* In-memory primary keys and indexes of cached partitions. */
 #ifndef KL_ENGINE_CACHE_INDEX_CACHE_H
 #define KL_ENGINE_CACHE_INDEX_CACHE_H
 
 #include "engine/cache/cache.h"
 
-/* Keys in [from, to). A bound is the encoding of some leading columns, or the first byte string above all that begin
- * with one (kl_key_next_prefix). from empty: from the first key. to.ptr NULL: to the last. */
+/* The half-open key range [from, to). Each bound is either the encoding of some leading columns, or the smallest byte
+ * string above all keys with such a prefix (kl_key_next_prefix). An empty `from` means no lower bound, and a NULL
+ * to.ptr means no upper bound. */
 struct kl__key_range {
     struct kl_slice from, to;
 };
 struct kl__entry {
-    struct kl_slice key; /* encoded columns */
+    struct kl_slice key; /* the encoded key columns */
     int64_t seq;
-    struct kl_slice row; /* its bytes, which stay while the index is open; ptr NULL: they have to be fetched */
+    /* the row's bytes, valid while the index is open; ptr is NULL if the row must be fetched separately */
+    struct kl_slice row;
 };
 
-/* A cached index as it was at a stamp. It belongs to one thread, and must not move while it is open. */
+/* Reads a cached index as of a stamp. A reader belongs to one thread, and must not be moved in memory while it is
+ * open. */
 struct kl__index_reader {
     struct kl__cached_index *index;
     int64_t stamp;
-    struct kl__index_reader *next, **from; /* among the readers of the index */
+    struct kl__index_reader *next, **from; /* links in the index's list of open readers */
 };
-/* id: 0 for the primary key. The partition is held until it is closed. False: the index is not in memory, or not as
- * this version of the table has it, or not at that stamp. */
+/* Opens the cached index `id`, or the primary key if `id` is 0. The caller must hold the partition until the reader is
+ * closed. Returns false if the index is not cached, does not match this table version, or cannot serve that stamp. */
 bool kl__index_reader_open(
     struct kl__index_reader *r, struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp);
+/* Closes the reader. Does nothing if it is not open. */
 void kl__index_reader_close(struct kl__index_reader *r);
-/* Up to `most` live entries of the range that come after `last` in that direction (NULL: from its beginning); fewer
- * only at its end. Their keys stay while it is open. */
+/* Reads up to `max` live entries of the range that follow `last` in the given direction, or from the start if `last` is
+ * NULL. Returns their number, which is less than `max` only at the end of the range. The keys are valid while the
+ * reader is open. */
 size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range range, bool backward,
     const struct kl__entry *last, size_t most, struct kl__entry *ret);
-/* The live entry with this key, of which there is at most one. */
+/* Finds the live entry with this key in a unique index or the primary key. Returns false if there is none. */
 bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, struct kl__entry *ret);
-/* Live entries of the range, or `most` if there are more. */
+/* Returns the number of live entries in the range, capped at `max`. */
 uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t most);
 
-/* Builds it from the rows of the partition; on the thread that loads. t: the newest version. unasked: nobody has read
- * it so far, so it takes only room that is plentiful. False: no room, or the table has changed meanwhile. */
+/* Builds an index from the partition's cached rows, on the loading thread. `t` must be the newest table version. If
+ * `speculative` is set, no statement has needed the index yet, so it is built only if the cache stays at most half
+ * full. Returns false if there is no space or the table has changed in the meantime. */
 bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool unasked);
 
 #endif

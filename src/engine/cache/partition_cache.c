@@ -1,18 +1,19 @@
-/* Which partitions are in memory.
+/* Tracks which partitions are cached, and evicts them.
  *
- * A partition that is read again and again is loaded, archived rows too (scan/load_cache.c), and the writer of its
- * shard keeps it up from then on (cache_changes.c).
+ * A frequently read partition is loaded together with its archived rows (scan/load_cache.c). From then on, its shard's
+ * writer thread keeps it up to date (cache_changes.c).
  *
- * Memory. One budget is for all partitions with their indexes, and is charged before memory is taken. When it is used
- * up, partitions give way that nobody has read for some seconds, the oldest first. Those in use give way only to an
- * owner who has less than theirs; an owner is a user or a shared table. So one user cannot take the cache from the
- * others, and when more is in use than fits, some of it stays, instead of all being loaded in turn. */
+ * All partitions and their indexes share one memory budget, which is charged before memory is allocated. When the
+ * budget is exhausted, partitions that have not been read for a few seconds are evicted, least recently used first. An
+ * active partition is evicted only for an owner (a user or a shared table) that uses less of the cache than its own
+ * owner. One user therefore cannot monopolize the cache, and if the working set does not fit, part of it stays cached
+ * instead of thrashing. */
 #include "engine/cache/internal.h"
 
 #include <stdlib.h>
 
 #define IDLE_NS (5 * INT64_C(1000000000))
-#define FIRST_MISSES 1024 /* less costs too little to think of loading */
+#define FIRST_MISSES 1024 /* minimum accumulated miss cost before loading is considered */
 
 static uint64_t hash_of(uint32_t id, struct kl_slice user) {
     return kl_slice_hash(user) * 0x9E3779B97F4A7C15ull + id * 0xD1B54A32D192ED03ull;
@@ -35,7 +36,7 @@ void kl__cached_partition_release(struct kl__cached_partition *p) {
     free(p);
 }
 
-/* ---- with the lock held ---- */
+/* ---- helpers; the caller holds the cache's lock ---- */
 
 static struct kl__cached_partition *find_partition(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user) {
@@ -60,7 +61,7 @@ static void link_use(struct kl__partition_cache *r, struct kl__cached_partition 
     r->newest = p;
 }
 
-/* Out of the cache and onto the list `gone`, which unlock_cache releases. */
+/* Removes a partition from the cache and adds it to the list `evicted`, which unlock_cache releases. */
 static void remove_partition(
     struct kl__partition_cache *r, struct kl__cached_partition *p, struct kl__cached_partition **gone) {
     struct kl__cached_partition **at = &r->buckets[bucket_of(p->hash)];
@@ -77,7 +78,8 @@ static void remove_partition(
     *gone = p;
 }
 
-/* Giving back the memory of a large partition takes milliseconds, for which no reader should wait. */
+/* Unlocks the cache and then releases the evicted partitions. Freeing a large partition takes milliseconds, and must
+ * not delay readers. */
 static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partition *gone) {
     pthread_mutex_unlock(&r->lock);
     for (struct kl__cached_partition *next; gone != NULL; gone = next) {
@@ -86,7 +88,8 @@ static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partit
     }
 }
 
-/* The partition that gives way to p, whose owner is about to have `wanted` bytes; NULL: none does. */
+/* Chooses a partition to evict in favor of `p`, whose owner is about to use `wanted` bytes. Returns NULL if none may be
+ * evicted. */
 static struct kl__cached_partition *choose_victim(
     struct kl__partition_cache *r, const struct kl__cached_partition *p, size_t wanted, int64_t now_ns) {
     struct kl__cached_partition *victim = NULL;
@@ -104,6 +107,8 @@ static struct kl__cached_partition *choose_victim(
     return victim;
 }
 
+/* Evicts partitions until `bytes` more fit into the budget, and returns false if that is not possible. A partition that
+ * is written but no longer read may not evict others. */
 static bool make_room(struct kl__cached_partition *p, size_t bytes, struct kl__cached_partition **gone) {
     struct kl__partition_cache *r = p->cache;
     size_t to_come = KL_MAX(bytes, p->expected_bytes - KL_MIN(p->expected_bytes, p->bytes));
@@ -123,7 +128,7 @@ static bool make_room(struct kl__cached_partition *p, size_t bytes, struct kl__c
     return true;
 }
 
-/* ---- memory ---- */
+/* ---- memory accounting ---- */
 
 bool kl__cached_partition_charge(struct kl__cached_partition *p, size_t bytes) {
     struct kl__partition_cache *r = p->cache;
@@ -150,7 +155,7 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes) {
     pthread_mutex_unlock(&r->lock);
 }
 
-/* ---- coming and going ---- */
+/* ---- adding and removing partitions ---- */
 
 struct kl__cached_partition *kl__cached_partition_enter(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user, size_t expected_bytes) {
@@ -211,7 +216,7 @@ void kl__partition_cache_drop(struct kl__partition_cache *r, uint32_t table, con
     unlock_cache(r, gone);
 }
 
-/* ---- finding ---- */
+/* ---- lookup ---- */
 
 struct kl__cached_partition *kl__cached_partition_hold(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user) {
@@ -250,12 +255,13 @@ size_t kl__cached_partition_size(struct kl__partition_cache *r, const struct kl_
     return rows;
 }
 
-/* Restored rows may have numbers above their shard's last one. Every later change has a higher one than they. */
+/* Restored rows can have a _seq above their shard's last one, so the stamp is at least p->loaded. Every later change
+ * has a higher _seq than those rows. */
 int64_t kl__cached_partition_stamp(const struct kl__cached_partition *p, int64_t last_seq) {
     return last_seq >= p->since ? KL_MAX(last_seq, p->loaded) : 0;
 }
 
-/* ---- what is worth loading ---- */
+/* ---- miss accounting ---- */
 
 uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, struct kl_slice user, uint64_t cost) {
     if (r->max_bytes == 0) {
@@ -267,7 +273,7 @@ uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, 
     was = was >> 40 == tag ? was : 0;
     uint64_t uses = KL_MIN((was >> 32 & 0xFF) + 1, (uint64_t)3), before = (uint32_t)was;
     uint64_t sum = before + KL_MIN(cost, (uint64_t)1 << 30);
-    bool doubled = (sum ^ before) > before; /* its highest bit is a new one */
+    bool doubled = (sum ^ before) > before; /* true if the sum has a new highest bit */
     atomic_store_explicit(at, tag << 40 | uses << 32 | (sum >> 31 ? sum >> 2 : sum), memory_order_relaxed);
     return sum >= FIRST_MISSES && (uses == 2 || (uses > 2 && doubled)) ? sum : 0;
 }
@@ -276,7 +282,7 @@ void kl__partition_cache_forget_misses(struct kl__partition_cache *r, uint32_t i
     r->missed[bucket_of(hash_of(id, user))] = 0;
 }
 
-/* ---- the whole ---- */
+/* ---- cache lifecycle and statistics ---- */
 
 struct kl__partition_cache *kl__partition_cache_new(size_t max_bytes) {
     struct kl__partition_cache *r = kl_xcalloc(1, sizeof(*r));

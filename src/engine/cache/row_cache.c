@@ -1,15 +1,17 @@
-/* Rows that were read by primary key, one cache a loop: a point read of a known row touches only memory.
+/* A cache of rows that were read by primary key. Each event loop has its own, so a point read of a cached row touches
+ * only memory.
  *
- * Entries are not invalidated; each shows whether it is still the newest version. The engine has an array of stamps,
- * each for all keys that hash to it. A stamp counts the commits that changed one of its keys (low bits) and those under
- * way (high bits, out of reach of the low count for years). A writer raises the high part before a commit can become
- * visible; after the commit it lowers it and raises the low part.
+ * Entries are validated on lookup instead of being invalidated by writers. The engine has an array of stamps, each
+ * shared by all keys that hash to it. A stamp's low bits count the finished commits that changed one of its keys, and
+ * its high bits count the commits in progress. The low count would take years to overflow into the high bits. A writer
+ * increments the high count before a commit can become visible. After the commit, it decrements the high count and
+ * increments the low count.
  *
- * A reader takes the stamp, reads the store, and keeps the row with that stamp. The row is used only while the stamp is
- * the same and no commit is under way. So the cache answers what the store would at that moment.
+ * A reader loads the stamp, reads the store, and caches the row with that stamp. The row is used only while the stamp
+ * is unchanged and no commit is in progress, so the cache always returns the same row as the store.
  *
- * Four entries a bucket; a clock hand makes room when the budget of bytes is used up. A cache belongs to one thread,
- * stamps to all. */
+ * Each bucket has four entries, and a clock hand evicts entries when the byte budget is exhausted. A cache belongs to
+ * one thread, whereas all threads share the stamps. */
 #include "engine/cache/cache.h"
 
 #include <stdlib.h>
@@ -21,18 +23,19 @@
 #define LARGE (1ull << 63)
 
 struct slot {
-    uint64_t hash; /* 0: free */
+    uint64_t hash; /* hash of the key, or 0 if the slot is free */
     uint64_t stamp;
     int64_t seq;
     uint32_t key_len, row_len, cap;
-    char *data; /* key, then row */
+    char *data; /* the key followed by the row */
 };
 struct kl__row_cache {
     struct slot *slots;
-    size_t n_buckets; /* a power of two */
+    size_t n_buckets; /* number of buckets; a power of two */
     size_t bytes, max_bytes;
     size_t hand;
-    _Atomic uint64_t hits, misses, held; /* stored by the owner; held: bytes */
+    /* statistics, written only by the owning thread; `held` is the size in bytes */
+    _Atomic uint64_t hits, misses, held;
 };
 
 /* ---- stamps ---- */
@@ -66,7 +69,7 @@ struct kl__row_cache *kl__row_cache_new(size_t max_bytes) {
     while (c->n_buckets * WAYS * BYTES_PER_SLOT < max_bytes) {
         c->n_buckets *= 2;
     }
-    c->slots = kl_xcalloc(c->n_buckets * WAYS, sizeof(*c->slots)); /* memory is touched as it fills */
+    c->slots = kl_xcalloc(c->n_buckets * WAYS, sizeof(*c->slots)); /* pages become resident only as they are used */
     return c;
 }
 
@@ -123,7 +126,7 @@ static void make_room(struct kl__row_cache *c, size_t need) {
     }
 }
 
-/* The entry of this key, a free one, or one that has to give way. */
+/* Returns the slot that already holds this key, or else a free slot in its bucket, or else a slot to overwrite. */
 static struct slot *choose_slot(struct kl__row_cache *c, uint64_t hash, struct kl_slice key) {
     struct slot *b = bucket_of(c, hash), *best = &b[hash >> 60 & (WAYS - 1)];
     for (int i = 0; i < WAYS; i++) {
