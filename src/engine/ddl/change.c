@@ -1,16 +1,17 @@
-/* One change of the catalog, on the metadata writer between two batches, and the way of a statement that makes one.
+/* Applies one catalog change on the metadata writer, between two batches, and moves a DDL statement between threads.
  *
- *     pause the other writers (when an existing table changes) -> kl_catalog_begin -> one operation -> commit ->
- *     publish, tell every writer, start cleaning up -> resume -> answer
+ *     pause the other writers (if an existing table changes) -> kl_catalog_begin -> one operation -> commit ->
+ *     publish, notify every writer, start cleanup -> resume the writers -> respond
  *
- * What fails before the commit leaves neither a record nor a new snapshot. */
+ * A failure before the commit leaves no record and no new catalog snapshot. */
 #include "engine/ddl/ddl.h"
 #include "engine/users/audit.h"
 
 #include <stdio.h>
 
-/* One commit: the operation's records, what is to be cleaned up, the shard's state. While the other writers stand
- * still, the operation may use the batches of their shards too. */
+/* Runs the operation, commits its records together with the cleanup records and the shard's state, and publishes the
+ * new catalog. If the other writers are paused, the operation may also write to their shards' batches, which become
+ * part of the same commit. */
 static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, struct kl_err *err) {
     struct kl_engine *e = c->engine;
     struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
@@ -54,16 +55,18 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
     return rc;
 }
 
-/* ---- a statement ---- */
+/* ---- DDL statements ---- */
 
-/* Writers hear of it at once: of views too, as live queries read them. */
+/* Returns true for statements that every writer must see immediately. This includes view changes, because live queries
+ * read views. */
 static bool changes_a_table(enum kl_plan_kind k) {
     return k == KL_PLAN_ALTER_TABLE || k == KL_PLAN_DROP_TABLE || k == KL_PLAN_DROP_NAMESPACE || k == KL_PLAN_COMMENT ||
            k == KL_PLAN_CREATE_VIEW || k == KL_PLAN_DROP_VIEW || k == KL_PLAN_ALTER_TYPE || k == KL_PLAN_DROP_TYPE ||
            k == KL_PLAN_ALTER_TOPIC || k == KL_PLAN_CREATE_INDEX || k == KL_PLAN_DROP_INDEX;
 }
 
-/* Nor may a file be committed while it is looked for what lies in a storage. The query of a topic lies in the
+/* Returns true if the other writers must be paused during the change. DROP STORAGE needs this so that no file is
+ * committed while it checks that the storage is empty, and CREATE TOPIC because the topic's query is stored in the
  * shared shard. */
 static bool needs_pause(enum kl_plan_kind k) {
     return changes_a_table(k) || k == KL_PLAN_DROP_STORAGE || k == KL_PLAN_CREATE_TOPIC;
@@ -104,7 +107,8 @@ void kl__ddl_answer(struct kl__ddl *d, enum kl_rc rc) {
         return;
     }
     r->rc = rc;
-    if (rc == KL_OK && r->message.len == 0) { /* else it is one that is too long for d->message */
+    if (rc == KL_OK && r->message.len == 0) {
+        /* a message that is too long for d->message has already been set in r->message */
         r->message = kl_slice_str(d->message);
     }
     kl__run_resume(r);
@@ -126,7 +130,7 @@ static void prepare_change(struct kl__ddl *d, kl__ddl_op *op, bool pause) {
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_ddl};
 }
 
-/* In the transaction's own catalog. */
+/* Runs the operation on the transaction's private catalog. */
 static enum kl_rc define(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) {
     KL_TRY(kl__workspace_define(d->ws, &d->catalog, &d->change.batch, err));
     enum kl_rc rc = op(d, err);
@@ -135,7 +139,7 @@ static enum kl_rc define(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) 
     return rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
-/* Once the call is posted the run belongs to the writer: nothing of it may be touched here any more. */
+/* Once the call is posted, the writer thread owns the run, so this function must not access the run afterwards. */
 void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
     if (d->ws != NULL) {
         kl__ddl_answer(d, define(d, op, d->run->err));

@@ -1,12 +1,13 @@
-/* STORAGE CHECK .. EXTENDED: whether the archived files of all tables are in a storage.
+/* STORAGE CHECK ... EXTENDED: verifies that a storage contains the segment files of all tables.
  *
- * One listing tells what is there, and how large; files in a folder are read too, and compared with their checksums. A
- * snapshot is taken first: what it names was written before the listing, and is not removed while it lives. */
+ * A single listing provides the path and size of every object. Files in a filesystem storage are also read and compared
+ * with their checksums. A snapshot is taken before the listing, so every file that it references was written before the
+ * listing and cannot be removed until the snapshot is released. */
 #include "engine/scan/storages.h"
 
 #include <stdio.h>
 
-#define LISTED_MAX 10000000 /* objects of which sizes are kept */
+#define LISTED_MAX 10000000 /* maximum number of objects whose sizes are held in memory */
 #define RECORD_BYTES ((size_t)64 << 20)
 
 struct look {
@@ -15,7 +16,7 @@ struct look {
     const struct kl_until *until;
     struct kl_snapshot *snap;
     struct kl_table *table;
-    struct kl_map there; /* path: size and one */
+    struct kl_map there; /* listed objects: maps each path to its size plus one */
     struct kl__storage_files *ret;
 };
 
@@ -28,6 +29,8 @@ static enum kl_rc note_object(void *ctx, const struct kl_blob_item *item, struct
     return KL_OK;
 }
 
+/* Checks that a segment's file is in the listing and has the expected size. For a filesystem storage, also verifies the
+ * checksum. */
 static enum kl_rc compare_file(const struct look *l, const struct kl_segment *s, struct kl_err *err) {
     char path[KL__SEGMENT_PATH_BYTES];
     uint64_t size = (uintptr_t)kl_map_get(&l->there, kl_slice_str(s->path));
@@ -45,6 +48,8 @@ static enum kl_rc compare_file(const struct look *l, const struct kl_segment *s,
     return kl_cold_verify(s, path, err);
 }
 
+/* Checks every segment of a partition that is in this storage. Counts the missing or corrupt files and records the
+ * first error. */
 static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct look *l = ctx;
     struct kl__partition p = {.engine = l->engine, .table = l->table, .scope = *scope, .snap = l->snap};

@@ -1,10 +1,10 @@
-/* Which file has a statement that changes the catalog, or that works on it in the background. Some prepare their change
- * in the query pool. */
+/* Dispatches DDL statements, and statements that start background work, to their implementations. Some statements
+ * prepare their change in the query pool first. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/request/migration.h"
 #include "engine/txn/open.h"
 
-/* Operations that need no preparation. */
+/* Returns the operation of a statement that needs no preparation, or NULL for any other statement. */
 static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     switch (k) {
     case KL_PLAN_CREATE_NAMESPACE:
@@ -40,6 +40,7 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     }
 }
 
+/* Returns the function that starts a statement in the query pool, or NULL if the statement has none. */
 static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
     switch (k) {
     case KL_PLAN_ALTER_TABLE:
@@ -78,6 +79,7 @@ bool kl__ddl_alters_each_row(const struct kl_plan *p) {
            (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->text.len > 0);
 }
 
+/* Runs a DDL or LOCK statement in the workspace of the open transaction, and returns its result. */
 static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__ddl *d = r->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -106,7 +108,8 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
     return d->rc;
 }
 
-/* DROP TABLE a, b has to know which tables follow: their keys do not keep the first. Errors come in their turn. */
+/* For DROP TABLE a, b, binds the remaining tables early, because their foreign keys must not prevent dropping the
+ * current one. Bind errors are ignored here and reported when that table is reached. */
 static void bind_later_pieces(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     bool is_referenced = p->kind == KL_PLAN_DROP_TABLE && p->table != NULL && p->table->n_children > 0;
@@ -117,6 +120,8 @@ static void bind_later_pieces(struct kl__ddl *d) {
     }
 }
 
+/* Runs a statement in the open transaction. If the statement depends on existing rows, first starts watching the tables
+ * involved, so that the commit can validate concurrent writes. */
 static void run_in_open(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
@@ -134,7 +139,7 @@ static void run_in_open(struct kl__ddl *d) {
     kl__ddl_answer(d, rc == KL_OK ? kl__open_step(d->run, change_in_open, d->run->err) : rc);
 }
 
-/* ---- any ---- */
+/* ---- entry point ---- */
 
 /* Starts a DROP, outside a transaction, unless it would complete a migration that skipped other users' rows. */
 static void start_checked_drop(struct kl__ddl *d) {

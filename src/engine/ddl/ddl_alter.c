@@ -1,38 +1,39 @@
-/* ALTER TABLE and COMMENT: what only the rows can tell, then the catalog's change. Nothing is rewritten.
+/* ALTER TABLE and COMMENT. The existing rows are checked against the new definition first, and then the catalog is
+ * changed. No rows are rewritten.
  *
- *   metadata writer   from now on all rows that are committed to the table are noted (shard/watch.c)
- *   query pool        looks at all rows, then at those that were noted meanwhile, until few are
- *   metadata writer   while the others stand still: looks at the last of them, and publishes the new version
+ *   metadata writer   starts recording all rows committed to the table (shard/watch.c)
+ *   query pool        checks all rows, then the rows recorded in the meantime, until few remain
+ *   metadata writer   with the other writers paused, checks the remaining rows and publishes the new version
  *
- * So no row can come that the check has not seen, and nobody waits for more than a few rows. */
+ * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/scan/tiers.h"
 
 #include <stdio.h>
 
-/* ---- the rows that are there ---- */
+/* ---- checking existing rows ---- */
 
-#define FEW_ROWS 1000 /* that writers may stand still for */
-#define LOOKS 5       /* until they do for more */
+#define FEW_ROWS 1000 /* the writers are paused once a round checks fewer rows than this */
+#define LOOKS 5 /* maximum number of catch-up rounds; after that, the writers are paused however many rows remain */
 #define CHECK_EVERY 256
 
-/* What the live rows of a table have to be like. */
+/* State of the check that a table's live rows satisfy the altered definition. */
 struct pass {
     struct kl__ddl *d;
-    struct kl_table *t; /* as it was bound */
+    struct kl_table *t; /* table definition that the statement was bound to */
     const struct kl_alter *a;
     struct kl__watch watch;
     bool watching;
-    struct kl_snapshot *snap; /* NULL: the rows of now */
+    struct kl_snapshot *snap; /* snapshot to read, or NULL to read the latest rows */
     size_t n;
-    const struct kl_expr *check; /* ADD CHECK */
+    const struct kl_expr *check; /* ADD CHECK: the bound condition */
     struct kl_eval ev;
-    struct kl_arena arena; /* of one row */
-    struct kl_val *vals;   /* every column, and _seq */
+    struct kl_arena arena; /* memory for the current row */
+    struct kl_val *vals;   /* values of all columns of the current row, followed by _seq */
     unsigned col;
     const struct kl_scope *scope;
     struct kl__key_check key;
-    /* of one row; NULL: they may be as they are */
+    /* Checks one row. NULL if the operation does not need to check rows. */
     enum kl_rc (*look)(struct pass *p, const struct kl_row_view *v, struct kl_err *err);
 };
 
@@ -46,7 +47,8 @@ static enum kl_rc look_at_null(struct pass *p, const struct kl_row_view *v, stru
         p->t->cols[p->col].name, p->t->qualified.ptr);
 }
 
-/* The value is named where the caller could read it: in a SHARED table and in the caller's own partition. */
+/* Reports a value that cannot be cast to the new type. The error includes the value only if it is in a SHARED table or
+ * in the caller's own partition, where the caller could read it. */
 static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct kl_err *why, struct kl_err *err) {
     struct kl_slice user = p->d->stmt->session.user;
     bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, user);
@@ -66,6 +68,8 @@ static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct k
     return rc;
 }
 
+/* Checks that a row's value can be cast to the column's new type and satisfies its enum labels, length limit and NOT
+ * NULL constraint. */
 static enum kl_rc look_at_type(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val val, made;
     struct kl_err why;
@@ -89,6 +93,7 @@ static enum kl_rc look_at_type(struct pass *p, const struct kl_row_view *v, stru
     return val.null && p->a->null == KL_ALTER_NULL_NO ? look_at_null(p, v, err) : KL_OK;
 }
 
+/* Evaluates the new CHECK constraint for one row, and fails if the result is false or the evaluation fails. */
 static enum kl_rc look_at_check(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val ok;
     for (size_t i = 0; i < p->t->n_cols; i++) {
@@ -96,7 +101,7 @@ static enum kl_rc look_at_check(struct pass *p, const struct kl_row_view *v, str
     }
     p->vals[p->t->n_cols] = kl_val_i64(v->head.seq);
     p->ev.row = p->vals;
-    struct kl_err why; /* may name values of other users */
+    struct kl_err why; /* never shown to the caller, because it may contain values of other users */
     kl_err_clear(&why);
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &why) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
@@ -140,7 +145,7 @@ static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, str
     return kl__each_row(p->d->run->e, &at, look_at_row, p, err);
 }
 
-/* Rows of a STREAM table expire: nobody has to wait long. */
+/* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
 static enum kl_rc look_at_stream(struct pass *p, struct kl_err *err) {
     bool any = false;
     KL_TRY(kl__table_any_row(p->d->run->e, p->t, &any, err));
@@ -164,7 +169,8 @@ static enum kl_rc look_at_rows(struct pass *p, struct kl_err *err) {
     return rc;
 }
 
-/* A row that was committed a moment ago; one that was replaced since has been noted again. */
+/* Checks a row that the watch recorded. If the row has been replaced since, the watch has recorded the replacement
+ * too. */
 static enum kl_rc look_at_watched(struct pass *p, const struct kl__watched_row *row, struct kl_err *err) {
     struct kl_engine *e = p->d->run->e;
     const struct kl__partition partition = {
@@ -187,7 +193,7 @@ static enum kl_rc look_at_new(struct pass *p, size_t *ret_n, struct kl_err *err)
     return rc;
 }
 
-/* ---- what each operation needs to know ---- */
+/* ---- checks for each operation ---- */
 
 static enum kl_rc fail_not_empty(const struct pass *p, struct kl_err *err) {
     kl_fail(err, KL_E_CONSTRAINT, "Column '%.*s' is NOT NULL and has no DEFAULT: table %s is not empty",
@@ -196,15 +202,18 @@ static enum kl_rc fail_not_empty(const struct pass *p, struct kl_err *err) {
     return KL_E_CONSTRAINT;
 }
 
-/* A NOT NULL column without a default has nothing to show in the rows that are there. */
+/* Returns true if the operation adds a NOT NULL column without a default, for which existing rows would have no
+ * value. */
 static bool needs_none(const struct kl_alter *a) {
     return a->op == KL_ALTER_ADD && !a->add.nullable && a->add.def.kind == KL_DEFAULT_NONE;
 }
 
+/* Prepares ADD COLUMN: checks that the table is empty if that is required, and computes a->missing, the value of the
+ * new column in existing rows. */
 static enum kl_rc check_new_column(struct pass *p, struct kl_alter *a, struct kl_err *err) {
     struct kl__ddl *d = p->d;
     struct kl_column c = {.name = "", .type = a->add.type, .nullable = a->add.nullable, .def = a->add.def};
-    if (needs_none(a) && d->ws == NULL) { /* inside a transaction look_inside has looked */
+    if (needs_none(a) && d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked this */
         bool any = false;
         KL_TRY(kl__table_any_row(d->run->e, p->t, &any, err));
         KL_TRY(any ? fail_not_empty(p, err) : KL_OK);
@@ -226,7 +235,8 @@ static bool same_type(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
 }
 
-/* Sets p->look. The catalog says what is wrong with a name; here only rows matter. */
+/* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,
+ * because the catalog reports it later. */
 static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
     const struct kl_alter *a = p->a;
     int col = kl_table_col(p->t, a->column);
@@ -255,7 +265,7 @@ static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- the look inside a transaction ---- */
+/* ---- checking rows inside a transaction ---- */
 
 static enum kl_rc found_any(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
     (void)v;
@@ -271,7 +281,8 @@ bool kl__ddl_alter_looks(const struct kl_plan *p) {
             op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_none(p->alter));
 }
 
-/* At the rows as the transaction sees them. The commit looks at those that others write from now on (txn/fit.c). */
+/* Checks the rows that the transaction sees. Rows that other transactions write from now on are checked at commit
+ * (txn/fit.c). */
 static enum kl_rc look_inside(struct pass *p, struct kl_err *err) {
     if (p->t == NULL || (p->look == NULL && !needs_none(p->a))) {
         return KL_OK;
@@ -290,7 +301,7 @@ static enum kl_rc look_inside(struct pass *p, struct kl_err *err) {
     return rc;
 }
 
-/* ---- the look in the query pool ---- */
+/* ---- checking rows in the query pool ---- */
 
 static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
     struct pass *p = d->ctx;
@@ -304,6 +315,8 @@ static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
     return rc;
 }
 
+/* Checks all rows in a snapshot, and then the rows committed since, for up to MAX_ROUNDS rounds. If all of them pass,
+ * sends the statement to the metadata writer. */
 static void look_first(struct kl__ddl *d) {
     struct pass *p = d->ctx;
     struct kl_store *store = d->run->e->o.store;
@@ -320,7 +333,8 @@ static void look_first(struct kl__ddl *d) {
         return;
     }
     bool changed = rc == KL_E_CORRUPT && !kl__plan_holds_now(d->run->e, d->stmt->bound.plan);
-    kl__ddl_answer(d, changed ? KL_E_STALE_PLAN : rc); /* rows of a newer version of the table cannot be read here */
+    /* rows written under a newer schema version look corrupt to this plan, so report the plan as stale */
+    kl__ddl_answer(d, changed ? KL_E_STALE_PLAN : rc);
 }
 
 static void begin_watch(struct kl_shard_call *call) {
@@ -379,7 +393,7 @@ static enum kl_rc find_table(struct kl__ddl *d, struct kl_table **ret) {
     return *ret != NULL && (*ret)->version == p->table->version ? KL_OK : KL_E_STALE_PLAN;
 }
 
-/* A UNIQUE constraint is an index: it goes with its entries. */
+/* Drops a UNIQUE constraint by dropping the index that implements it, including the index entries. */
 static enum kl_rc drop_unique(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_index *x, struct kl_err *err) {
     kl__ddl_say(
@@ -397,8 +411,8 @@ static const struct kl_index *named_unique(const struct kl_table *t, const struc
     return NULL;
 }
 
-/* Conditions and DEFAULTs are text: a rename rewrote them, another type may not take them, so they are read again
- * before anything is kept. */
+/* Binds the table's CHECK conditions and DEFAULT expressions again before the change is committed. They are stored as
+ * text, which a column rename rewrites and a type change may invalidate. */
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
@@ -437,6 +451,8 @@ static void say_unchanged(struct kl__ddl *d, const struct kl_table *t, const str
     kl_buf_deinit(&what);
 }
 
+/* Applies the operation to the draft catalog, updates dependent key entries and views, checks policies, and writes the
+ * message and audit entry. Returns KL_E_UNCHANGED if the operation has no effect. */
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
     uint32_t version;
@@ -467,7 +483,7 @@ static enum kl_rc change_table(
     return rc;
 }
 
-/* IF EXISTS, IF NOT EXISTS of the column or constraint. */
+/* Returns true if IF EXISTS or IF NOT EXISTS on the column, constraint or policy makes the statement a no-op. */
 static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, const struct kl_alter *a) {
     switch (a->op) {
     case KL_ALTER_ADD:
@@ -498,13 +514,15 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(find_table(d, &t));
     struct kl_alter a = *d->stmt->bound.plan->alter;
     if (a.op == KL_ALTER_POLICY && d->stmt->bound.plan->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
-        return KL_E_STALE_PLAN; /* its conditions were checked against other tables too */
+        /* the policy's conditions were also bound against other tables, which may have changed */
+        return KL_E_STALE_PLAN;
     }
     if (nothing_to_do(d->stmt->bound.plan, t, &a)) {
         say_unchanged(d, t, &a);
         return KL_E_UNCHANGED;
     }
-    if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_defers(d->ws)) { /* they go by its name */
+    if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_defers(d->ws)) {
+        /* deferred checks identify their constraint by name */
         return kl_fail(err, KL_E_EXEC, "cannot rename a constraint while checks of foreign keys are deferred");
     }
     const struct kl_index *unique = named_unique(t, &a);

@@ -1,4 +1,4 @@
-/* An operation of ALTER TABLE in words, for its answer and the audit log. Any thread. */
+/* Describes an ALTER TABLE operation for the result message and the audit log. May be used from any thread. */
 #include "engine/ddl/ddl_internal.h"
 
 void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a, struct kl_buf *out) {

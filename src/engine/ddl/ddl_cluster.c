@@ -1,6 +1,7 @@
-/* CLUSTER …: statements about the servers. They run at the leader, in the query pool, and wait until they are done.
+/* CLUSTER statements, which manage the nodes of a cluster. They run in the leader's query pool and block until they
+ * complete.
  *
- * The record in the audit log comes first: afterwards this server may lead no more. */
+ * The audit log entry is written first, because this node may no longer be the leader afterwards. */
 #include "cluster/bulk.h"
 #include "cluster/members.h"
 #include "engine/ddl/ddl_internal.h"
@@ -12,16 +13,16 @@
 
 #define SERVERS_MAX KL_LEN(((struct kl_cluster_state *)0)->members)
 #define ASK_NS ((int64_t)60 * 1000000000)
-#define GROUP "meta" /* there is one Raft group; clients know it by this name */
+#define GROUP "meta" /* name under which clients see the single Raft group */
 
-/* ---- answers ---- */
+/* ---- result rows ---- */
 
 struct outcome {
-    uint16_t node;        /* that leads now, or that has done it */
-    uint64_t index, upto; /* of SNAPSHOT, of PURGE; 0: none */
+    uint16_t node;        /* the new leader, or the node that performed the action */
+    uint64_t index, upto; /* log indexes reported by SNAPSHOT and PURGE respectively; 0 if there is none */
     struct kl_cleared cleared;
-    char folder[512];  /* of its checkpoints, or empty */
-    struct kl_err err; /* of this server alone */
+    char folder[512];  /* the node's checkpoint directory, or empty */
+    struct kl_err err; /* error that occurred on this node */
 };
 
 static struct kl_val optional_text(const char *text) {
@@ -58,11 +59,12 @@ static enum kl_rc answer_cleared(struct kl__ddl *d, const struct outcome *list, 
     return KL_OK;
 }
 
-/* ---- what each server does for itself ---- */
+/* ---- actions on the local node ---- */
 
 static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.facts.node_id, 1); }
 
-/* A server by itself has RocksDB's own log, and no index. */
+/* Flushes the store to disk and sets *ret_index to the last durable log index. A standalone server has only RocksDB's
+ * write-ahead log, so *ret_index is left unchanged. */
 static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_err *err) {
     struct kl_position at;
     if (e->cluster == NULL) {
@@ -71,14 +73,15 @@ static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_
         }
         return KL_OK;
     }
-    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err)); /* all families at once */
+    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err)); /* flushes all column families at once */
     KL_TRY(kl_commit_log_durable(e->o.store, &at, err));
     kl_cluster_durable(e->cluster, at);
     *ret_index = at.index;
     return KL_OK;
 }
 
-/* A server by itself has no clients to share out, and no checkpoints. */
+/* Runs the snapshot, clear or rebalance action on this node. The last two do nothing on a standalone server, which has
+ * no checkpoints and cannot move clients to other nodes. */
 static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
     struct kl_cluster *c = e->cluster;
     snprintf(o->folder, sizeof(o->folder), "%s", c != NULL ? kl_cluster_checkpoints_folder(c) : "");
@@ -97,11 +100,13 @@ static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcom
     return KL_OK;
 }
 
-/* ---- what one server asks of another ----
+/* ---- requests between nodes ----
  *
- *     cluster/remove   the one who asks is to be removed
- *     cluster/ACTION   answer: index u64 | s folder | it exists u8 | found, their bytes, cleared, their bytes: u64 */
+ *     cluster/remove   removes the sending node from the cluster
+ *     cluster/ACTION   response: index u64 | directory (length-prefixed string) | directory exists u8 |
+ *                                found u64 | found bytes u64 | cleared u64 | cleared bytes u64 */
 
+/* Runs an action on node o->node, waits for the response and decodes it into `o`. */
 static enum kl_rc ask(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
     kl_autofree char *name = kl_xprintf("cluster/%s", action);
     const struct kl_until until = {.deadline_ns = kl_clock_mono_ns() + ASK_NS};
@@ -109,7 +114,7 @@ static enum kl_rc ask(struct kl_engine *e, const char *action, struct outcome *o
     struct kl_reader r;
     enum kl_rc rc = kl_peer_ask(
         e->cluster, &(struct kl_peer_question){.node = o->node, .name = name, .until = &until}, &answer, err);
-    kl_reader_init(&r, kl_buf_view(&answer)); /* what is not there reads as 0 */
+    kl_reader_init(&r, kl_buf_view(&answer)); /* fields missing from the response are read as 0 */
     o->index = kl_read_le64(&r);
     struct kl_slice folder = kl_read_lstr(&r);
     snprintf(o->folder, sizeof(o->folder), "%.*s", KL_FMT(folder));
@@ -122,6 +127,7 @@ static enum kl_rc ask(struct kl_engine *e, const char *action, struct outcome *o
     return rc;
 }
 
+/* Handles a cluster/ACTION request from node `from` and encodes the response. */
 static enum kl_rc answer_peer(
     void *ctx, uint16_t from, const char *action, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -140,7 +146,8 @@ static enum kl_rc answer_peer(
     return KL_OK;
 }
 
-/* An outcome for each server, this one first. */
+/* Runs an action on every node, starting with this one, and stores one outcome per node in `ret`. Returns the number of
+ * nodes. */
 static size_t do_everywhere(struct kl_engine *e, const char *action, struct outcome ret[SERVERS_MAX]) {
     struct kl_cluster_state s = {.n_members = 1, .members[0].node = own_node(e)};
     if (e->cluster != NULL) {
@@ -164,7 +171,7 @@ void kl__ddl_cluster_serve(struct kl_engine *e) {
     kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "cluster", .answer = answer_peer, .ctx = e});
 }
 
-/* ---- the statements ---- */
+/* ---- statements ---- */
 
 static enum kl_rc fail_alone(struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "This server runs by itself: there is no cluster");
@@ -172,7 +179,7 @@ static enum kl_rc fail_alone(struct kl_err *err) {
     return KL_E_EXEC;
 }
 
-/* node 0: to any other one. */
+/* Transfers leadership to `node`, or to any other node if `node` is 0, and sends the result row. */
 static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     struct outcome o = {.node = node};
@@ -185,8 +192,9 @@ static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err
 }
 
 static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
+    /* the row is sent only after the node has become active */
     const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_i64(p->node),
-        optional_text(p->rpc_addr), optional_text(p->api_addr), kl_val_bool(true)}; /* once it is active */
+        optional_text(p->rpc_addr), optional_text(p->api_addr), kl_val_bool(true)};
     struct kl_cluster *c = d->run->e->cluster;
     struct kl_sink *sink = d->run->x->sink;
     if (c == NULL) {
@@ -199,7 +207,8 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
     return KL_OK;
 }
 
-/* A leader hands over, and asks the next one to remove it. */
+/* Removes the current leader from the cluster: transfers leadership, and then requests the removal from the new
+ * leader. */
 static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
     struct outcome next = {0};
     KL_TRY(kl__relay_await_copies(e, 0, err));
@@ -214,7 +223,8 @@ static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *e
     return answer_outcomes(d, &(struct outcome){.node = node}, 1, err);
 }
 
-/* The log forgets only what the store has on its disk. A server by itself has no log to keep for others. */
+/* Runs CLUSTER PURGE. Every node flushes its store first, because the log can discard only entries that the store has
+ * on disk. A standalone server has no replication log to purge. */
 static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     struct outcome list[SERVERS_MAX];
@@ -230,6 +240,7 @@ static enum kl_rc run_everywhere(struct kl__ddl *d, const struct kl_plan *p, str
     return (p->cluster->action == KL_CLUSTER_CLEAR ? answer_cleared : answer_outcomes)(d, list, n, err);
 }
 
+/* Dispatches a CLUSTER statement by its action and returns the result. */
 static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
     switch (p->action) {
     case KL_CLUSTER_TRANSFER_LEADER:
@@ -252,7 +263,8 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
     KL_UNREACHABLE();
 }
 
-/* A full disk must not keep a server from being replaced: the statement goes on without its record. */
+/* Writes the statement's audit log entry. A failure is only logged, because a full disk must not prevent replacing a
+ * node. */
 static void record(struct kl__ddl *d) {
     struct kl__audit_entry entry;
     struct kl_err err = {0};

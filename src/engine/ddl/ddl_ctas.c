@@ -1,13 +1,14 @@
-/* CREATE TABLE AS: the query's rows into memory, the table with the query's columns, then the rows as one INSERT.
+/* CREATE TABLE AS. The query's rows are buffered in memory, the table is created with the query's columns, and the rows
+ * are then written by a single INSERT.
  *
- *   query pool: query -> struct kl__rows     (WITH NO DATA: its columns only)
- *   metadata writer: CREATE TABLE
- *   query pool: bind INSERT .. SELECT of the same columns, which gives the plan that takes the rows
- *   beside the table's writer: the rows, in one commit
- *   loop: answer;  when the rows could not be put in: metadata writer: DROP TABLE, then the error
+ *   query pool:            runs the query into a struct kl__rows (WITH NO DATA: determines only its columns)
+ *   metadata writer:       creates the table
+ *   query pool:            binds an INSERT ... SELECT of the same columns, whose plan accepts the rows
+ *   optimistic execution:  inserts the rows in one commit
+ *   event loop:            responds; if the insert failed, the metadata writer drops the table first
  *
- * Others may see the empty table for a moment; they never see some of the rows. `_seq` and `_deleted` of the query are
- * left out: the new table has its own. Memory is bounded by KL__ROWS_MAX_BYTES. */
+ * Other sessions may briefly see the empty table, but never a subset of the rows. The query's `_seq` and `_deleted`
+ * columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
@@ -15,15 +16,15 @@
 #include <stdlib.h>
 
 struct kl__ctas {
-    struct kl_sink sink; /* in front of `rows`: leaves columns out */
+    struct kl_sink sink; /* receives the query's rows and forwards them to `rows` without the system columns */
     struct kl__ddl *d;
-    struct kl__rows *rows;    /* owned */
-    bool *keep;               /* per column of the query */
-    bool *is_seq;             /* per column of the query: it holds a _seq */
-    struct kl_sink_col *cols; /* those kept */
+    struct kl__rows *rows;    /* buffered result of the query; owned */
+    bool *keep;               /* for each query column, whether it is copied to the table */
+    bool *is_seq;             /* for each query column, whether it holds a _seq value */
+    struct kl_sink_col *cols; /* columns that are copied to the table */
     struct kl_val *vals;
     size_t n_given, n_kept;
-    bool dropping; /* it is being removed again, because of rc and err */
+    bool dropping; /* the table is being dropped again because the insert failed with `rc` and `err` */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_bound insert;
@@ -38,6 +39,8 @@ static enum kl_rc no_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
 }
 
+/* Receives the query's columns, omits `_seq` and `_deleted`, and derives the table's column definitions from the
+ * rest. */
 static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
     struct kl_arena *arena = c->d->run->x->arena;
@@ -88,9 +91,9 @@ static enum kl_rc run_query(struct kl__ctas *c, struct kl_err *err) {
     return kl__read(r, &q, &c->sink, kl_pool_thread_state(), err);
 }
 
-/* ---- the rows ---- */
+/* ---- inserting the rows ---- */
 
-/* On the loop: rows are in. */
+/* Reports success after the rows have been committed, and continues the request. Runs on the event loop. */
 static void rows_are_in(struct kl__ctas *c) {
     struct kl__ddl *d = c->d;
     kl_bound_release(&c->insert);
@@ -100,7 +103,7 @@ static void rows_are_in(struct kl__ctas *c) {
     d->run->go_on(d->run);
 }
 
-/* The table without its rows is not what was asked for. */
+/* Drops the new table after a failed insert, so that the statement does not leave an empty table behind. */
 static enum kl_rc drop_again(struct kl__ddl *d, struct kl_err *err) {
     return kl_cat_drop_table(d->catalog, d->def.ns, d->def.name, err);
 }
@@ -142,7 +145,8 @@ static void stream_done(struct kl_task *t) {
     end_insert(c, cmd->rc, &cmd->err);
 }
 
-/* INSERT INTO table (columns) SELECT of values of the same types: its plan takes the rows. */
+/* Binds INSERT INTO table (columns) SELECT with NULL placeholders of the column types. The resulting plan is used to
+ * insert the buffered rows. */
 static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     struct kl__run *r = d->run;
@@ -174,6 +178,7 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     return rc;
 }
 
+/* Starts inserting the buffered rows into the new table. Runs in the query pool. */
 static void insert_rows(struct kl__run *r) {
     struct kl__ddl *d = r->ddl;
     struct kl__ctas *c = d->ctx;
@@ -187,7 +192,8 @@ static void insert_rows(struct kl__run *r) {
     kl__write_init(r, &c->insert, &c->write);
     c->write.given = c->rows;
     struct kl_scope scope = kl_table_scope(c->insert.plan->table, d->stmt->session.user, r->e->user_shards);
-    if (d->def.type == KL_TABLE_STREAM) { /* its rows are in the writer's own memory */
+    if (d->def.type == KL_TABLE_STREAM) {
+        /* STREAM rows are stored in the writer thread's memory, so the writer must insert them */
         c->write.cmd = (struct kl__cmd){
             .engine = r->e, .loop = r->l->loop, .shard = scope.shard, .apply = kl__dml_apply, .finish = stream_done};
         kl__cmd_post_always(&c->write.cmd);
@@ -215,7 +221,8 @@ static void table_created(struct kl__ddl *d) {
 
 /* ---- inside a transaction ---- */
 
-/* The transaction rests on the tables of the query. */
+/* Opens a table that the query reads and adds it to the transaction's read set. Fails if the table is not
+ * transactional. */
 static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_err *err) {
     struct kl_slice user = d->stmt->session.user;
     if (!kl__txn_keeps_rows(t)) {
@@ -234,6 +241,7 @@ static enum kl_rc open_tables(struct kl__ddl *d, const struct kl_plan *query, st
     return KL_OK;
 }
 
+/* Inserts the buffered rows into the new table in the transaction's workspace. */
 static enum kl_rc insert_inside(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     struct kl__writer *w = kl__writer_current();
@@ -252,7 +260,7 @@ static enum kl_rc insert_inside(struct kl__ctas *c, struct kl_err *err) {
     return rc;
 }
 
-/* In one step: its rows are the transaction's, as its table is. */
+/* Runs the whole statement in one step, so that both the table and its rows become part of the transaction. */
 static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -274,17 +282,20 @@ static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
 
 /* ---- the statement ---- */
 
+/* Frees the buffered rows and returns the statement's final result, which is the insert's error if the insert
+ * failed. */
 static enum kl_rc end_statement(struct kl__ddl *d, enum kl_rc rc) {
     struct kl__ctas *c = d->ctx;
     kl__rows_free(c->rows);
     c->rows = NULL;
     d->end = NULL;
-    if (c->dropping && rc != KL_OK && c->rc == KL_E_NOT_LEADER) { /* that code has the request sent again */
+    if (c->dropping && rc != KL_OK && c->rc == KL_E_NOT_LEADER) {
+        /* returning KL_E_NOT_LEADER would cause the request to be retried */
         return kl_fail(d->run->err, KL_E_COMMIT_UNKNOWN,
             "The cluster's leader changed: table %.*s.%.*s was made, but not filled. Drop it, and try again",
             KL_FMT(d->def.ns), KL_FMT(d->def.name));
     }
-    if (c->dropping) { /* what went wrong first counts */
+    if (c->dropping) { /* report the insert's error, not the result of the drop */
         *d->run->err = c->err;
         return c->rc;
     }

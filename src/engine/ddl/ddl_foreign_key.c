@@ -1,7 +1,8 @@
-/* Whether the rows that a table has meet a foreign key. ddl_alter.c finds the rows.
+/* Checks that the existing rows of a table satisfy a foreign key. ddl_alter.c iterates over the rows.
  *
- * Nobody enforces a new key while it is checked, so its parent is watched: a row that goes there ends the statement
- * with a conflict. A key that was added as NOT VALID is enforced already, and VALIDATE needs one snapshot alone. */
+ * A new foreign key is not enforced while it is being checked, so its parent table is watched: if a parent row is
+ * removed in the meantime, the statement fails with a conflict. A key that was added as NOT VALID is already enforced,
+ * so VALIDATE CONSTRAINT only needs to check one snapshot. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/dml/foreign_keys.h"
 
@@ -47,7 +48,7 @@ enum kl_rc kl__ddl_key_check_begin(struct kl__ddl *d, struct kl__key_check *c, s
     return kl_cat_reference(c->cat, p->table, &c->key, &c->reference, err);
 }
 
-/* The value is named where the caller could read it. */
+/* The error includes the key values only if the caller could read the row. */
 enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *c, const struct kl__partition_at *at,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_reference *r = &c->reference;

@@ -1,20 +1,21 @@
-/* CREATE INDEX and DROP INDEX. index_build.c fills a new one, beside everybody's work, and the statement waits for it.
+/* CREATE INDEX and DROP INDEX. index_build.c builds a new index concurrently with other writes, and the statement waits
+ * for the build.
  *
- * Inside a transaction an index is complete at once if it is UNIQUE, or the table is the transaction's own: its entries
- * are among the transaction's changes. Others are filled after the commit, since no row can keep them from being
- * made. The entries of a primary key that comes or goes are among the changes, too. */
+ * Inside a transaction, an index is built immediately if it is UNIQUE or if the transaction created the table, and its
+ * entries become part of the transaction's changes. Other indexes are built after the commit, because no row can make
+ * them fail. The entries of an added or dropped primary key are also part of the transaction's changes. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/index/vector.h"
 
 #include <stdlib.h>
 
-#define ENTRIES_BYTES ((size_t)128 << 20) /* of one partition */
+#define ENTRIES_BYTES ((size_t)128 << 20) /* memory limit for the entries of one partition */
 
 struct entries {
     struct kl__ddl *d;
     struct kl_table *t;
-    const struct kl_index *ix; /* NULL: the primary key */
-    bool removes;              /* the entries of that go */
+    const struct kl_index *ix; /* index to build, or NULL for the primary key */
+    bool removes;              /* delete the primary key entries instead of writing them */
     const struct kl_scope *scope;
     struct kl_arena arena;
     struct entry {
@@ -25,6 +26,7 @@ struct entries {
     size_t n, cap;
 };
 
+/* Encodes the key of a row's primary key entry into *ret. Fails if a key column is NULL. */
 static enum kl_rc primary_key(
     struct entries *e, const struct kl_row_view *view, struct kl_key *ret, struct kl_err *err) {
     struct kl__writer *w = kl__writer_current();
@@ -43,6 +45,7 @@ static enum kl_rc primary_key(
     return KL_OK;
 }
 
+/* Computes the index or primary key entry of one row and appends it to e->all. */
 static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct entries *e = ctx;
     struct kl__writer *w = kl__writer_current();
@@ -70,6 +73,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
                      e->t->qualified.ptr);
 }
 
+/* Writes one primary key entry to the batch, or deletes it if e->removes is set. Fails on a duplicate key. */
 static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct entry *x, struct kl_err *err) {
     struct kl__writer *w = kl__writer_current();
     if (e->removes) {
@@ -77,7 +81,8 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
         kl_batch_del(b, KL_CF_PK, x->key);
         return KL_OK;
     }
-    /* The store has no entries but those of an earlier key, which this batch has deleted. */
+    /* Only the batch can contain a duplicate. Any entries in the store belong to an earlier primary key, and this batch
+     * has deleted them. */
     if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
         return kl_fail(err, KL_E_CONSTRAINT,
             "could not create unique index \"%s\": two rows of table %s have the same key", e->t->pk_name,
@@ -101,6 +106,7 @@ static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct 
     return KL_OK;
 }
 
+/* Collects the entries of all rows in a partition, and then writes them to the transaction's batch. */
 static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct entries *e = ctx;
     struct kl__partition_at at = {.table = e->t, .scope = scope};
@@ -118,7 +124,8 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     return KL_OK;
 }
 
-/* Of all rows as the transaction sees them. Whoever writes to the table before the commit makes it begin anew. */
+/* Writes the entries of all rows that the transaction sees. A concurrent write to the table before the commit is a
+ * conflict, and the transaction has to start over. */
 static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
     kl_arena_init(&e.arena, ENTRIES_BYTES);
     enum kl_rc rc = kl__workspace_each_partition(e.d->ws, e.t->id, add_partition, &e, err);
@@ -145,7 +152,7 @@ static enum kl_rc fill_index(struct kl__ddl *d, uint32_t table, uint32_t index, 
     return kl_cat_index_ready(d->catalog, table, index, err);
 }
 
-/* ---- the statements ---- */
+/* ---- statements ---- */
 
 static void build_index(struct kl__ddl *d) {
     if (d->change.changed) {
@@ -173,7 +180,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_index *ix = kl_table_index(kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id), d->index_id);
     kl__ddl_say(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
-    if (p->text.len > 0) { /* the statement has its own answer */
+    if (p->text.len > 0) { /* the plan supplies its own success message */
         kl__ddl_say(d, "%.*s", KL_FMT(p->text));
     }
     return kl__ddl_audit(d, "");

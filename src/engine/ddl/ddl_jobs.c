@@ -1,18 +1,17 @@
-/* Statements that start and end background jobs: STORAGE FLUSH, STORAGE COMPACT, EXPORT USER DATA, KILL
- * JOB.
+/* Statements that start or cancel background jobs: STORAGE FLUSH, STORAGE COMPACT, EXPORT USER DATA and KILL JOB.
  *
- * They run in the query pool: whether a table has rows to flush is looked up in the store, and a
- * job is answered for when the commit that queues it is done. */
+ * They run in the query pool because they block: they read the store to find out whether a table has rows to flush, and
+ * they wait for the commit that queues the job. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/users/export_files.h"
 
 #include <stdio.h>
 
-/* What the sentences of FLUSH and COMPACT differ in. */
+/* Describes the differences between STORAGE FLUSH and STORAGE COMPACT, mostly in the wording of their messages. */
 struct work {
-    const char *kind; /* of the jobs, and what their keys begin with */
+    const char *kind; /* job kind, which is also the prefix of the job keys */
     const char *noun, *one;
-    bool only_hot; /* tables without a row in the hot store have nothing to do */
+    bool only_hot; /* skip tables that have no rows in the hot store */
 };
 static const struct work flushing = {"flush", "flush", "a flush", true};
 static const struct work compacting = {"compact", "compaction", "a compaction", false};
@@ -24,7 +23,8 @@ static enum kl_rc found_one(void *ctx, const struct kl_scope *scope, struct kl_e
     return KL_E_END;
 }
 
-/* Tombstones count: what they delete may be in cold storage. */
+/* Sets *ret to whether the table needs the job. For a flush, tombstones count as hot rows, because the rows that they
+ * delete may be in cold storage. */
 static enum kl_rc has_work(
     struct kl_engine *e, const struct work *w, const struct kl_table *t, bool *ret, struct kl_err *err) {
     *ret = !w->only_hot;
@@ -32,6 +32,7 @@ static enum kl_rc has_work(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Queues the job for the statement's table, unless it is unnecessary or already active, and sets the result message. */
 static enum kl_rc of_table(struct kl__ddl *d, const struct work *w, struct kl_err *err) {
     const struct kl_table *t = d->stmt->bound.plan->table;
     char id[KL__JOB_ID_BYTES];
@@ -59,6 +60,7 @@ struct tally {
     size_t tables, started, under_way;
 };
 
+/* Queues the job for one table of the namespace if the table needs it, and counts the outcome in `n`. */
 static enum kl_rc try_table(
     struct kl__ddl *d, const struct work *w, const struct kl_table *t, struct tally *n, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
@@ -77,6 +79,8 @@ static enum kl_rc try_table(
     return rc == KL_E_EXISTS || rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
+/* Sets the result message of a namespace-wide statement from the counts in `n`. Fails if there was no table to
+ * compact. */
 static enum kl_rc say_tally(struct kl__ddl *d, const struct work *w, const struct tally *n, struct kl_err *err) {
     struct kl_slice ns = d->stmt->bound.plan->name;
     if (n->started > 0) {
@@ -100,6 +104,7 @@ static enum kl_rc say_tally(struct kl__ddl *d, const struct work *w, const struc
     return KL_OK;
 }
 
+/* Queues the job for every USER and SHARED table of the statement's namespace, and sets the result message. */
 static enum kl_rc of_namespace(struct kl__ddl *d, const struct work *w, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(d->run->e->o.catalog);
     struct tally n = {0};
@@ -119,7 +124,7 @@ static enum kl_rc of_namespace(struct kl__ddl *d, const struct work *w, struct k
     return rc;
 }
 
-/* ---- the statements ---- */
+/* ---- statements ---- */
 
 static enum kl_rc kill_job(struct kl__ddl *d, struct kl_err *err) {
     struct kl_slice id = d->stmt->bound.plan->name;

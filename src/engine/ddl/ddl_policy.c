@@ -1,8 +1,11 @@
-/* Policies are text, and are bound anew for every plan. A change of another definition must not break one, nor change
- * what its names mean: after `members.room` is renamed, `room` inside a subquery would be the outer row's, and the
- * policy true for everybody. */
+/* Protects policies from schema changes. Policies are stored as text and bound again for every plan, so a change to
+ * another definition must neither break a policy nor change what its names resolve to. For example, after
+ * `members.room` is renamed, `room` in a subquery would resolve to the outer row's column, and the policy would be true
+ * for every user. */
 #include "engine/ddl/ddl_internal.h"
 
+/* Binds a policy against the catalog before and after the change, and returns KL_E_EXEC if the change breaks the policy
+ * or alters its meaning. */
 static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_session *by, const struct kl_table *before,
     const struct kl_table *after, const struct kl_policy *p, struct kl_err *err) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
@@ -11,7 +14,8 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     bool was_whole = kl_sql_check_policy(&ctx, before, p, &was, NULL) == KL_OK;
     ctx.cat = kl_catalog_draft(catalog);
     bool is_whole = kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK;
-    /* A restore may have broken it. Whoever mends it decides what it lets through. */
+    /* The policy may already be broken, for example by a restore. A change that repairs it determines which rows it
+     * allows, so only a caller who bypasses the table's policies may make such a change. */
     if (was_whole ? is_whole && is == was : !is_whole || by == NULL || kl_auth_passes_policies_of(by, after)) {
         return KL_OK;
     }

@@ -1,9 +1,10 @@
-/* The two forms of ALTER TABLE that write every row: ADD COLUMN with a default that is another one for each, and ALTER
- * COLUMN .. TYPE .. USING. Both are changes of the definition and UPDATEs of all partitions, in one transaction that
- * fails if others write to the table meanwhile.
+/* The two forms of ALTER TABLE that write every row: ADD COLUMN with a default that differs for each row, and ALTER
+ * COLUMN ... TYPE ... USING. Both combine schema changes with UPDATEs of all partitions, in one transaction that fails
+ * if the table is written concurrently.
  *
- * Stored values are read as casts to the column's newest type, and those that USING is needed for have no cast. So the
- * new values wait in a column of their own, while the old one is empty and changes its type. */
+ * Stored values are cast to the column's newest type when they are read, but values that need USING have no such cast.
+ * The new values are therefore stored in a temporary column while the original column is set to NULL and changes its
+ * type. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/history/history.h"
 
@@ -11,9 +12,9 @@
 
 struct rewrite {
     struct kl__ddl *d;
-    const struct kl_table *t; /* as it was */
-    struct kl_alter alter;    /* the change under way */
-    const char *sql;          /* the UPDATE under way */
+    const struct kl_table *t; /* table definition before the statement */
+    struct kl_alter alter;    /* schema change that is being applied */
+    const char *sql;          /* text of the UPDATE that is being executed */
 };
 
 /* ---- steps ---- */
@@ -31,7 +32,7 @@ static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
     return x->d->rc;
 }
 
-/* Natively, so that the expression sees its own row and no other. */
+/* Binds the UPDATE for the native executor, so that the expression can see only the row that is being updated. */
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = s, .executor = KL_EXECUTOR_NATIVE};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->d->run->x->arena, ret, err);
@@ -47,6 +48,8 @@ static struct kl_session session_of(const struct rewrite *x, struct kl_slice use
         .ns = kl_slice_str(x->t->ns)};
 }
 
+/* Runs the UPDATE on one partition as the partition's user. Error details are hidden if the partition belongs to
+ * another user. */
 static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct rewrite *x = ctx;
     struct kl__run *r = x->d->run;
@@ -66,17 +69,18 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     kl__write_deinit(&write);
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
-    if (is_others && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) { /* errors quote values */
+    if (is_others && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
+        /* the original error may quote the other user's values */
         kl_err_clear(err);
         return kl_fail(err, rc, "a row of another user in table %s cannot get its new value", x->t->qualified.ptr);
     }
     return rc;
 }
 
-/* assignments NULL: there was no memory for them. */
+/* Runs UPDATE ... SET `assignments` on every partition. `assignments` is NULL if allocating it failed. */
 static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_err *err) {
     const struct kl_session session = session_of(x, x->d->stmt->session.user);
-    struct kl_bound tried; /* a table without rows refuses what is wrong, too */
+    struct kl_bound tried; /* bound up front, so that an invalid expression is rejected even if the table is empty */
     x->sql = assignments == NULL ? NULL
                                  : kl_arena_printf(x->d->run->x->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE",
                                        x->t->ns, x->t->name, assignments);
@@ -89,7 +93,8 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
 
 /* ---- the two forms ---- */
 
-/* Its consumers would get the rows as they are on the way. */
+/* Fails if a topic publishes the table's updates, because its consumers would receive the intermediate states of the
+ * rows. */
 static enum kl_rc refuse_source(const struct kl_table *t, struct kl_err *err) {
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
@@ -107,6 +112,8 @@ static enum kl_rc refuse_source(const struct kl_table *t, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Runs ALTER COLUMN ... TYPE ... USING. The column is updated in place if its base type stays the same and is not
+ * DECIMAL or EMBEDDING. Otherwise the values pass through a temporary column. */
 static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
     struct kl_arena *arena = x->d->run->x->arena;
     const struct kl_column *c = &x->t->cols[kl_table_col(x->t, a->column)];

@@ -1,11 +1,11 @@
-/* KILL SESSION: ends a login, with all its tokens and connections. In the query pool it is found, since whose it is
- * stands in no id; the metadata writer ends it. */
+/* KILL SESSION: ends a login, including all of its tokens and connections. A session ID does not identify its user, so
+ * the query pool searches for the login first. The metadata writer then revokes it. */
 #include "engine/ddl/ddl_internal.h"
 
 struct sought {
     struct kl_slice id;
     struct kl_arena *arena;
-    struct kl_token_claims found; /* no subject: not yet */
+    struct kl_token_claims found; /* claims of the matching login; the subject is empty until one is found */
 };
 
 static enum kl_rc compare(void *ctx, const struct kl_login *l) {

@@ -1,8 +1,10 @@
-/* Statements about standing queries: ADD QUERY, DROP QUERY, and the query of CREATE TOPIC.
+/* Statements that manage standing queries: ADD QUERY, DROP QUERY, and the query of CREATE TOPIC.
  *
- *   query pool: who may, and whether it binds -> the writer of its scope: the record -> query pool: the fill -> answer
+ *   query pool: check permissions and bind -> writer of the query's scope: store the record ->
+ *   query pool: backfill -> respond
  *
- * The record shares its commit with others, and no catalog is cloned: many clients can add queries side by side. */
+ * The record is written in an ordinary group commit, and the catalog is not cloned, so many clients can add queries
+ * concurrently. */
 #include "base/format.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/standing/standing.h"
@@ -16,10 +18,10 @@
 struct change {
     struct kl__cmd cmd;
     struct kl__ddl *ddl;
-    struct kl__standing_definition definition; /* text empty: it is dropped */
+    struct kl__standing_definition definition; /* query to add, or to drop if its text is empty */
     struct kl__standing_key key;
-    struct kl_bound bound; /* of the text; owned */
-    uint32_t most;         /* queries of this user for this topic; 0: any number */
+    struct kl_bound bound; /* bound form of the query text; owned */
+    uint32_t most;         /* maximum number of queries that this user may have on the topic; 0 means unlimited */
     bool is_skipped;
 };
 
@@ -45,7 +47,8 @@ static void note_view(void *ctx, struct kl_slice ns, struct kl_slice name) {
     n->view = t != NULL && t->type == KL_TABLE_VIEW ? t : n->view;
 }
 
-/* A simple view leaves no trace in a plan, and the query would not follow its changes. */
+/* Rejects a query that reads a view. The query text is inspected, because a simple view leaves no trace in the plan.
+ * The standing query would not follow later changes to the view. */
 static enum kl_rc refuse_views(const struct kl__standing_definition *q, const struct kl_cat *cat, struct kl_err *err) {
     struct naming n = {cat, q->ns, NULL};
     kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(q->text));
@@ -57,7 +60,7 @@ static enum kl_rc refuse_views(const struct kl__standing_definition *q, const st
     return KL_E_UNSUPPORTED;
 }
 
-/* Completes a definition that has topic, user and name. */
+/* Binds the query text and fills in the rest of c->definition, whose topic, user and name are already set. */
 static enum kl_rc define_query(struct change *c, struct kl_slice written, struct kl_sql_ctx ctx, struct kl_err *err) {
     struct kl__standing_definition *q = &c->definition;
     const struct kl_exec_part *part = c->ddl->stmt->part;
@@ -88,9 +91,10 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
                : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
 }
 
-/* ---- the fill ---- */
+/* ---- backfill ---- */
 
-/* The query is there whatever happens to its fill. */
+/* Runs the query's backfill and finishes the statement. The query is already committed, so the statement succeeds even
+ * if the backfill does not complete. */
 static void fill_in_pool(struct kl__ddl *d) {
     const struct change *c = d->ctx;
     struct kl_err ignored = {0};
@@ -127,8 +131,9 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
     return KL_OK;
 }
 
-/* ---- ADD QUERY and DROP QUERY: on the writer ---- */
+/* ---- ADD QUERY and DROP QUERY: on the writer thread ---- */
 
+/* Returns KL_E_TOO_LARGE if the user already has the maximum number of queries on the topic. */
 static enum kl_rc check_number(const struct change *c, struct kl_batch *batch, struct kl_err *err) {
     const struct kl_plan_standing *p = c->ddl->stmt->bound.plan->standing;
     struct kl_slice prefix = kl_slice(c->key.data, c->key.len - c->definition.name.len);
@@ -147,7 +152,8 @@ static enum kl_rc check_number(const struct change *c, struct kl_batch *batch, s
     return KL_E_TOO_LARGE;
 }
 
-/* Queries of single users are their data, like rows, and are not in the audit log. */
+/* Writes an audit log entry, unless the query belongs to a user. Such queries are user data, like rows, and are not
+ * audited. */
 static void audit_change(const struct change *c, struct kl_batch *batch) {
     const struct kl__ddl *d = c->ddl;
     struct kl__audit_entry entry;
@@ -157,6 +163,7 @@ static void audit_change(const struct change *c, struct kl_batch *batch) {
     }
 }
 
+/* Writes or deletes the query's record, honoring IF EXISTS and IF NOT EXISTS, and sets the result message. */
 static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
     struct change *c = KL_CONTAINER_OF(cmd, struct change, cmd);
     const struct kl__standing_definition *q = &c->definition;
@@ -187,7 +194,8 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
     return KL_OK;
 }
 
-/* Memory has it before the writer's next batch. */
+/* Runs on the writer thread after the commit, so the in-memory registry is updated before the writer's next batch. Then
+ * starts the backfill or finishes the statement. */
 static void finish_change(struct kl_task *t) {
     struct change *c = KL_CONTAINER_OF(t, struct change, cmd.task);
     if (c->cmd.rc != KL_OK) {
@@ -204,10 +212,11 @@ static void finish_change(struct kl_task *t) {
     }
 }
 
-/* ---- the same: in the query pool ---- */
+/* ---- ADD QUERY and DROP QUERY: in the query pool ---- */
 
-/* Administrators may do anything. The others have queries for themselves and for the users that they act for, where
- * the topic invites them. They may drop these also after the invitation has ended. */
+/* Checks that the caller may add or drop the query. Administrators always may. Other callers may add queries for
+ * themselves, and for users that they act for, if the topic allows user queries. They may drop those queries even after
+ * the topic has stopped allowing them. */
 static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, struct kl_err *err) {
     struct kl__ddl *d = c->ddl;
     struct kl_session as = d->stmt->session;
@@ -228,6 +237,7 @@ static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, s
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "User '%.*s' does not exist", KL_FMT(user)) : rc;
 }
 
+/* Checks and binds the statement, and posts the change to the writer thread of the query's scope. */
 static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_err *err) {
     const struct kl_plan_standing *p = d->stmt->bound.plan->standing;
     const struct kl_topic *topic = kl_cat_topic(cat, p->ns, p->topic);

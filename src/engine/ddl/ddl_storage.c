@@ -1,13 +1,14 @@
-/* Storages as statements: CREATE, ALTER, DROP STORAGE and STORAGE CHECK.
+/* CREATE, ALTER and DROP STORAGE, and STORAGE CHECK.
  *
- * Before a storage is kept, or its credentials or configuration change, it is tried: an object is written, read back,
- * listed and deleted. That happens in the query pool, since a disk or a network may take its time; the record is then
- * written by the metadata writer.
+ * A storage is probed before it is created and before its credentials or configuration change: an object is written,
+ * read back, listed and deleted. The probe runs in the query pool, because disks and networks can be slow. The metadata
+ * writer then writes the record.
  *
- * Credentials are encrypted before they leave the pool thread: the record, and whatever is made from it, never has them
- * in clear. A folder needs none, so those given for one are not kept.
+ * Credentials are encrypted before they leave the pool thread, so neither the record nor anything derived from it
+ * contains them in plaintext. A filesystem storage needs no credentials, so any that are specified are discarded.
  *
- * The base directory of `local`, an empty text, is the folder "storage" of the data directory. */
+ * The base directory of the storage `local` is an empty string, which stands for the subdirectory "storage" of the data
+ * directory. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/scan/storages.h"
 
@@ -17,7 +18,7 @@
 #define TRY_MS 30000
 #define TRY_ATTEMPTS 3
 #define POLL_MS 20
-#define SEGMENTS_BYTES ((size_t)64 << 20) /* of one partition's segment records */
+#define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
 static bool is_remote(const struct kl_storage *s) { return strcmp(s->type, "filesystem") != 0; }
 
@@ -39,7 +40,8 @@ static enum kl_rc find_secret(
     return KL_OK;
 }
 
-/* How those in *s are written: encrypted, as the catalog has them, or in clear. */
+/* Encrypts s->credentials for the catalog, or decrypts them if `encrypt` is false. The credentials of a filesystem
+ * storage are replaced with an empty object. */
 static enum kl_rc convert_credentials(struct kl__ddl *d, struct kl_storage *s, bool encrypt, struct kl_err *err) {
     struct kl_slice secret;
     if (s->credentials == NULL || !is_remote(s)) {
@@ -51,7 +53,7 @@ static enum kl_rc convert_credentials(struct kl__ddl *d, struct kl_storage *s, b
         secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
 }
 
-/* ---- trying one ---- */
+/* ---- probing a storage ---- */
 
 static struct kl_until try_until(const struct kl__ddl *d) {
     int64_t deadline_ns = kl_clock_mono_ns() + TRY_MS * 1000000LL;
@@ -61,7 +63,8 @@ static struct kl_until try_until(const struct kl__ddl *d) {
         .cancelled = &d->run->x->cancelled};
 }
 
-/* With credentials in clear. What is wrong with the storage's texts is an error; what its place answers is in *ret. */
+/* Probes a storage whose credentials are in plaintext. An invalid configuration is returned as an error, while the
+ * results of accessing the storage, including failures, are stored in *ret. */
 static enum kl_rc try_storage(
     struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *ret, struct kl_err *err) {
     const struct kl_engine *e = d->run->e;
@@ -79,7 +82,7 @@ static enum kl_rc try_storage(
     c.attempts = TRY_ATTEMPTS;
     c.mark = d->stmt->bound.plan->kind == KL_PLAN_CHECK_STORAGE ? s->id : NULL;
     enum kl_rc rc = kl_blob_open(&c, &b, err);
-    if (rc == KL_E_IO) { /* a folder that cannot be made, say: what a check is there to tell */
+    if (rc == KL_E_IO) { /* an I/O error, such as a directory that cannot be created, is a result of the probe */
         *ret = (struct kl_blob_probe){0};
         snprintf(ret->error, sizeof(ret->error), "%s", err->msg);
         kl_err_clear(err);
@@ -102,7 +105,7 @@ static enum kl_rc must_work(struct kl__ddl *d, const struct kl_storage *s, struc
                                     (long long)p.latency_ms, p.error);
 }
 
-/* ---- before the catalog's change ---- */
+/* ---- preparing CREATE and ALTER STORAGE ---- */
 
 static enum kl_rc prepare_new(struct kl__ddl *d, const struct kl_storage *old, struct kl_err *err) {
     struct kl_storage *s = &d->storage;
@@ -117,7 +120,8 @@ static enum kl_rc prepare_new(struct kl__ddl *d, const struct kl_storage *old, s
     return convert_credentials(d, s, true, err);
 }
 
-/* What is not given stays, and is tried together with what is new. */
+/* Prepares ALTER STORAGE. If the credentials or configuration of a remote storage change, probes the new settings
+ * combined with the unchanged ones. */
 static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *old, struct kl_err *err) {
     struct kl_storage *s = &d->storage, merged;
     if (old == NULL) {
@@ -135,12 +139,13 @@ static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *ol
         KL_TRY(must_work(d, &merged, err));
     }
     enum kl_rc rc = convert_credentials(d, s, true, err);
-    s->type = NULL; /* stays, and is the snapshot's */
+    s->type = NULL; /* the type does not change, and its string is owned by the catalog snapshot */
     return rc;
 }
 
 /* ---- STORAGE CHECK ---- */
 
+/* Sends the result row of STORAGE CHECK. `files` is false if archived files are missing or corrupt. */
 static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan, const struct kl_blob_probe *p,
     bool files, struct kl_err *err) {
     bool space = plan->extended && p->space_known;
@@ -162,7 +167,8 @@ static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan
     return KL_OK;
 }
 
-/* False: some are missing or damaged, and p->error says so. */
+/* Verifies the archived files in the storage. Returns false, and describes the problem in p->error, if any are missing
+ * or corrupt. */
 static bool check_files(struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *p) {
     const struct kl_until until = try_until(d);
     struct kl__storage_files files;
@@ -178,6 +184,7 @@ static bool check_files(struct kl__ddl *d, const struct kl_storage *s, struct kl
     return files.bad == 0;
 }
 
+/* Runs STORAGE CHECK and sends its result row. Probe failures are reported in the row and do not fail the statement. */
 static enum kl_rc check_storage(struct kl__ddl *d, const struct kl_storage *old, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_blob_probe p = {0};
@@ -193,16 +200,16 @@ static enum kl_rc check_storage(struct kl__ddl *d, const struct kl_storage *old,
     if (rc != KL_OK) {
         snprintf(p.error, sizeof(p.error), "%s", why.msg);
     }
-    kl__timer_hurry(d->run->e, kl__storage_health_check); /* system.problems follows */
+    kl__timer_hurry(d->run->e, kl__storage_health_check); /* refresh system.problems promptly */
     bool files = !plan->extended || p.error[0] != '\0' || check_files(d, old, &p);
     return send_check(d->run, plan, &p, files, err);
 }
 
 /* ---- DROP STORAGE ----
  *
- * Files can be removed only while their storage is known, so it stays until those of dropped tables are gone. That is
- * waited for, then looked at again when no file can be committed. FORCE leaves them where they are: for a storage that
- * will never be reached again. */
+ * Files can be removed only while their storage is defined, so a storage cannot be dropped until the files of dropped
+ * tables are gone. The statement waits for that, and checks again while the writers are paused and no file can be
+ * committed. FORCE leaves the files in place, which is meant for a storage that will never be reachable again. */
 
 struct leftovers {
     struct kl_engine *engine;
@@ -227,7 +234,8 @@ static enum kl_rc must_be_empty(struct kl_engine *e, struct kl_slice id, struct 
                               KL_FMT(id), (unsigned long long)l.files);
 }
 
-/* While the clean-up of a table runs it turns segments into files to remove. */
+/* Removes the storage's garbage files until none are left or the deadline passes. Polling is necessary because a
+ * running table cleanup keeps turning segments into more files to remove. */
 static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     const struct kl_until until = try_until(d);
@@ -256,7 +264,7 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
 static enum kl_rc prepare_drop(
     struct kl__ddl *d, const struct kl_cat *cat, const struct kl_storage *old, struct kl_err *err) {
     if (old == NULL || d->stmt->bound.plan->force || kl_cat_storage_tables(cat, kl_slice_str(old->id)) > 0) {
-        return KL_OK; /* nothing to wait for: the change itself says what is wrong */
+        return KL_OK; /* nothing to wait for; the catalog change reports any error */
     }
     kl_pool_wait_begin();
     enum kl_rc rc = wait_until_empty(d, old->id, err);
@@ -275,7 +283,7 @@ struct search {
     struct kl_slice storage_id;
 };
 
-/* KL_E_END: it has a file there. */
+/* Returns KL_E_END if the partition has a segment in the storage. */
 static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct search *x = ctx;
     struct kl_segment *list;
@@ -291,7 +299,8 @@ static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, stru
     return rc;
 }
 
-/* Tables that name another storage have files here when their users did or do. */
+/* Fails if a user is assigned to the storage, or if a table with per-user storage has segments in it. A table that
+ * names another storage can have segments here if one of its users is or was assigned to this storage. */
 static enum kl_rc must_be_unused(
     struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
     struct leftovers users = {.engine = e, .storage_id = id};
@@ -317,7 +326,7 @@ static enum kl_rc must_be_unused(
     return KL_OK;
 }
 
-/* ---- the catalog's change ---- */
+/* ---- catalog changes ---- */
 
 static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
     bool alter = d->stmt->bound.plan->kind == KL_PLAN_ALTER_STORAGE;

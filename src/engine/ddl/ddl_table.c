@@ -1,4 +1,4 @@
-/* Namespaces and tables: CREATE, DROP, options of a namespace. */
+/* CREATE, ALTER and DROP NAMESPACE, and CREATE and DROP TABLE. */
 #include "engine/archive/archive.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/txn/open.h"
@@ -28,6 +28,7 @@ enum kl_rc kl__ddl_alter_namespace(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
+/* Returns KL_E_EXEC if the namespace contains any tables, views, types or topics. */
 static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
     const struct kl_namespace *space = kl_cat_namespace(cat, ns);
     size_t n = space != NULL && space->enums != NULL ? space->enums->n : 0;
@@ -100,7 +101,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, kl_table_type_name(def->type));
 }
 
-/* Whether DROP TABLE a, b names the table after the one that it is at. */
+/* Returns true if `t` appears later in the list of the current DROP TABLE a, b statement. */
 static bool is_dropped_later(struct kl__ddl *d, const struct kl_table *t) {
     for (size_t i = 1; d->stmt->piece + i < d->stmt->n_pieces; i++) {
         const struct kl__stmt *s = d->stmt + i;

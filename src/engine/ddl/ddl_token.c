@@ -1,27 +1,28 @@
-/* CREATE, ALTER and DROP TOKEN, as commands of the metadata writer. The tokens of a user are managed by that user and
- * by those who may act as that user. A secret is in the answer of CREATE TOKEN and nowhere else. */
+/* CREATE, ALTER and DROP TOKEN, which run as commands on the metadata writer. A user's tokens are managed by that user
+ * and by accounts that may act as that user. A token's secret appears only in the result of CREATE TOKEN. */
 #include "base/format.h"
 #include "engine/ddl/ddl.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 #include "sql/plan/token.h"
 
-/* A stolen login must not become a key for ever. Services and administrators look after their own. */
+/* Maximum lifetime of a token created by an ordinary user, so that a stolen login cannot be turned into permanent
+ * access. Services and administrators are exempt. */
 #define USERS_MAX_DAYS 366
 
 struct token_stmt {
     struct kl__cmd cmd;
     struct kl__run *run;
     struct kl__stmt *stmt;
-    struct kl_slice user; /* whose token it is */
-    uint32_t actor_epoch; /* CREATE: see check_login */
+    struct kl_slice user; /* owner of the token */
+    uint32_t actor_epoch; /* CREATE TOKEN: the caller's token epoch, read by check_login */
     int64_t now_us;
     struct kl_agent_token token;
     char secret[KL_AGENT_SECRET_BYTES + 1];
-    /* of the user's tokens: */
+    /* Results of scanning the user's existing tokens: */
     size_t count;
-    char named[KL_AGENT_ID_BYTES + 1]; /* id of the one that the statement names; empty: there is none */
-    char ended[KL_AGENT_ID_BYTES + 1]; /* of one that has ended; the same */
+    char named[KL_AGENT_ID_BYTES + 1]; /* ID of the token that the statement names, or empty if there is none */
+    char ended[KL_AGENT_ID_BYTES + 1]; /* ID of some other token that is no longer valid, or empty if there is none */
     bool named_holds;
 };
 
@@ -41,6 +42,8 @@ static enum kl_rc note_token(void *ctx, const struct kl_agent_token *t) {
     return KL_OK;
 }
 
+/* Checks that the owner has not been dropped and may hold the requested scopes, and that the caller may create a token
+ * with the requested lifetime. */
 static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *u, struct kl_err *err) {
     const struct kl_plan_token *p = x->stmt->bound.plan->token;
     if (u->deleted_us != 0) {
@@ -58,7 +61,8 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
                : KL_OK;
 }
 
-/* A token that has ended makes room: for its name, or when the user has as many as there may be. */
+/* Removes a token that is no longer valid if the new token reuses its name or the user is at the token limit. Fails if
+ * a valid token has the name, or if the limit is reached and all tokens are valid. */
 static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, struct kl_err *err) {
     struct kl_slice name = x->stmt->bound.plan->name;
     struct kl_agent_token old = {.user = x->user};
@@ -79,6 +83,7 @@ static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, stru
     return KL_OK;
 }
 
+/* Issues a new token and writes it to the batch. Fails if the caller's token epoch has changed since check_login. */
 static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
@@ -108,7 +113,8 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
     return KL_OK;
 }
 
-/* An administrator drops any token by its id: a secret that has leaked does not say whose it is. */
+/* Runs ALTER TOKEN or DROP TOKEN. An administrator can drop any user's token by its ID, because a leaked secret does
+ * not reveal its owner. */
 static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
@@ -127,13 +133,15 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
     t->agent.max_writes = p->set_max_writes ? p->max_writes : t->agent.max_writes;
-    int64_t until_us = KL_MIN(p->until_us, x->now_us); /* changes still to come were not looked at */
+    /* never accept future changes, which cannot have been reviewed */
+    int64_t until_us = KL_MIN(p->until_us, x->now_us);
     t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, until_us) : t->kept_us;
     (plan->kind == KL_PLAN_DROP_TOKEN ? kl_agent_token_remove : kl_agent_token_put)(b, t);
     return KL_OK;
 }
 
-/* The entry has the token's id and not its name, which is the user's own text and must go when the user is erased. */
+/* Writes the audit log entry. It contains the token's ID but not its name, because the name is user data that must not
+ * survive the user's erasure. */
 static void audit_token(const struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena) {
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_agent *a = &x->token.agent;
@@ -152,6 +160,7 @@ static void audit_token(const struct token_stmt *x, struct kl_batch *b, struct k
     kl_buf_deinit(&details);
 }
 
+/* Runs the statement on the metadata writer, after scanning the owner's existing tokens, and audits any change. */
 static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct token_stmt *x = KL_CONTAINER_OF(c, struct token_stmt, cmd);
     bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
@@ -164,7 +173,7 @@ static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl
     return rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
-/* ---- on the loop ---- */
+/* ---- on the event loop ---- */
 
 static enum kl_rc send_secret(struct token_stmt *x) {
     struct kl__run *r = x->run;
@@ -182,6 +191,7 @@ static enum kl_rc send_secret(struct token_stmt *x) {
     return KL_OK;
 }
 
+/* Sends the statement's result, wipes the secret from memory and continues the request. */
 static void answer_token(struct kl_task *t) {
     struct token_stmt *x = KL_CONTAINER_OF(t, struct token_stmt, cmd.task);
     struct kl__run *r = x->run;
@@ -203,8 +213,9 @@ static void answer_token(struct kl_task *t) {
     r->go_on(r);
 }
 
-/* A thief could keep a request open until the password is changed, and get a token of the new epoch. So the login is
- * checked once more, past the caches, and the writer sees that the epoch is still the one from before this check. */
+/* Authenticates the caller again, bypassing the caches, and records the caller's token epoch from before that check so
+ * that the writer can verify that it is unchanged. Otherwise, an attacker could keep a request open until the password
+ * is changed and obtain a token of the new epoch. */
 static enum kl_rc check_login(struct token_stmt *x) {
     struct kl__run *r = x->run;
     struct kl_user actor;
@@ -214,18 +225,19 @@ static enum kl_rc check_login(struct token_stmt *x) {
     return r->x->check_caller != NULL ? r->x->check_caller(r->x) : KL_OK;
 }
 
+/* Checks the caller's permissions, resolves the token's owner and posts the command to the metadata writer. */
 static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice target = s->bound.plan->token->user;
     struct kl_session owner = s->session;
     struct token_stmt *x = KL_ARENA_NEW(r->x->arena, struct token_stmt);
     KL_TRY(x != NULL ? KL_OK : kl_fail(r->err, KL_E_NOMEM, "out of memory"));
-    KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c */
+    KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c rejects token statements from agents */
     if (owner.role < KL_ROLE_USER) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "Tokens belong to users: log in first");
     }
     KL_TRY(kl_engine_may_record(r->e, r->err));
     enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
-    if (rc == KL_E_NOT_FOUND) { /* its text speaks of EXECUTE AS USER */
+    if (rc == KL_E_NOT_FOUND) { /* replace the message, which refers to EXECUTE AS USER */
         kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
         kl_err_hint(r->err, "system.users has the ids; CREATE USER makes one.");
     }
@@ -240,7 +252,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
 }
 
 void kl__token_start(struct kl__run *r, struct kl__stmt *s) {
-    enum kl_rc rc = post_token(r, s); /* KL_OK: the run belongs to the writer now */
+    enum kl_rc rc = post_token(r, s); /* on success, the writer thread now owns the run */
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_resume(r);

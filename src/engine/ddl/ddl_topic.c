@@ -33,7 +33,7 @@ static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct
     enum kl_rc rc = KL_E_NOT_FOUND;
     for (int op = KL_CHANGE_INSERT; op <= KL_CHANGE_DELETE; op++) {
         if (t->any_op || op == (int)t->source.op) {
-            /* Each operation makes another topic of the same name. */
+            /* Look up the topic again, because each change replaces the topic object in the draft catalog. */
             topic = kl_cat_topic(kl_catalog_draft(c), t->ns, t->name);
             enum kl_rc one =
                 kl_cat_drop_source(c, topic, t->source.table_id, (enum kl_change_op)op, kl_clock_wall_us(), err);
@@ -43,7 +43,7 @@ static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct
     return rc;
 }
 
-/* The options as they are now, with those that the statement names. */
+/* Returns the topic's current options, overridden by those that the statement specifies. */
 static struct kl_topic_options new_options(const struct kl_topic *topic, const struct kl_plan_topic *t) {
     struct kl_topic_options o = topic->options;
     const struct kl_topic_options *to = &t->options;

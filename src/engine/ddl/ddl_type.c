@@ -1,7 +1,8 @@
-/* CREATE, ALTER and DROP TYPE. No row is looked at: labels are only added or renamed. */
+/* CREATE, ALTER and DROP TYPE. No rows need to be checked, because enum labels can only be added or renamed. */
 #include "engine/ddl/ddl_internal.h"
 
-/* CHECK constraints may name the type, or a label. */
+/* Checks that the expressions of the changed tables and all policies still bind, because they may refer to the type or
+ * one of its labels. */
 static enum kl_rc check_tables(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_cat *after = kl_catalog_draft(d->catalog);
     for (struct kl_cat_diff diff = {0}; kl_cat_diff(kl__writer_current()->cat, after, &diff);) {
@@ -15,7 +16,8 @@ enum kl_rc kl__ddl_change_type(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_enum_change *x = p->enum_change;
     bool made;
     if (x->op != KL_ENUM_CREATE && p->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
-        return KL_E_STALE_PLAN; /* other tables may have the type by now, which the caller may not alter */
+        /* the type may now be used by other tables, which the caller may not be allowed to alter */
+        return KL_E_STALE_PLAN;
     }
     KL_TRY(x->op == KL_ENUM_CREATE ? kl__ddl_make_namespace(d, x->ns, &made, err) : KL_OK);
     enum kl_rc rc = kl_cat_change_enum(d->catalog, x, kl__ddl_now_us(d->run->e), err);

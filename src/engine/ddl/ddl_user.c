@@ -1,5 +1,5 @@
-/* CREATE, ALTER, DROP and RESTORE USER: passwords are hashed on threads of their own, then the metadata writer changes
- * the record. */
+/* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
+ * the user record. */
 #include "base/format.h"
 #include "engine/ddl/ddl.h"
 #include "engine/txn/open.h"
@@ -16,26 +16,28 @@ struct user_stmt {
     struct kl__cmd cmd;
     struct kl__run *run;
     struct kl__stmt *stmt;
-    char hash[KL_PASSWORD_HASH_MAX];     /* of the new password */
-    char old_hash[KL_PASSWORD_HASH_MAX]; /* that the old password was compared with; empty: it was not asked for */
+    char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
+    /* hash that the old password was verified against, or empty if the statement has no old password */
+    char old_hash[KL_PASSWORD_HASH_MAX];
     char message[400];
-    bool is_short;            /* the new password */
-    bool ends_sessions;       /* the user's tokens become invalid */
-    bool was_admin, is_admin; /* kl__is_usable_admin, before and after the statement */
+    bool is_short;            /* the new password is shorter than the configured minimum */
+    bool ends_sessions;       /* the statement invalidates the user's tokens */
+    bool was_admin, is_admin; /* result of kl__is_usable_admin before and after the statement */
     int64_t now_us;
-    struct kl__erasure erasure; /* that the statement asks for; its user is empty when it does not */
+    struct kl__erasure erasure; /* erasure that the statement requests; its user is empty if there is none */
 };
 
 static bool is_root(struct kl_slice id) { return kl_slice_eq_str(id, "root"); }
 
-/* A service account needs CREATEROLE, and keeps to the users that it acts for. That is checked before the statement's
- * user is looked for, so that it learns nothing of others. */
+/* Checks that a service account has CREATEROLE and acts for the target user. This happens before the target is looked
+ * up, so that the account cannot find out which other users exist. */
 static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
     const struct kl_plan *plan = u->stmt->bound.plan;
     const struct kl_plan_user *p = plan->user;
     const struct kl_session *s = &u->stmt->session;
     struct kl_user service;
-    if (s->role != KL_ROLE_SERVICE || plan->kind == KL_PLAN_ALTER_USER) { /* which is of its own password */
+    if (s->role != KL_ROLE_SERVICE || plan->kind == KL_PLAN_ALTER_USER) {
+        /* a service account can only alter its own password */
         return KL_OK;
     }
     KL_TRY(kl_user_get(u->run->e->o.store, s->user, u->run->x->arena, &service, err));
@@ -57,6 +59,7 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
 
 /* ---- on the metadata writer ---- */
 
+/* Checks that the caller's role may grant the requested role and change `target`, which is NULL for CREATE USER. */
 static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     enum kl_role actor = u->stmt->session.role;
@@ -87,12 +90,13 @@ static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const stru
     return kl_user_change(s->batch, user, KL_EMAIL_REFUSE, &kl__writer_current()->scratch, err);
 }
 
-/* Since hash_password looked. */
+/* Reports that the user record has changed since hash_password read it. */
 static enum kl_rc changed_meanwhile(const struct kl_plan_user *p, struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "User '%.*s' was changed at the same moment, try again", KL_FMT(p->id));
 }
 
-/* *ret_skip: there is one already, and the statement is content with that. */
+/* Checks the result of looking up the user that CREATE USER is about to create. Fails if the user exists, unless IF NOT
+ * EXISTS applies, in which case *ret_skip is set. */
 static enum kl_rc find_older(
     struct user_stmt *u, enum kl_rc found, const struct kl_user *old, bool *ret_skip, struct kl_err *err) {
     const struct kl_plan *plan = u->stmt->bound.plan;
@@ -111,6 +115,7 @@ static enum kl_rc find_older(
     return *ret_skip ? KL_OK : kl_fail(err, KL_E_EXISTS, "User '%.*s' already exists", KL_FMT(old->id));
 }
 
+/* Runs CREATE USER. Sets *ret_changed to false if IF NOT EXISTS skips the statement. */
 static enum kl_rc create_user(
     struct user_stmt *u, struct kl__shard *s, struct kl_arena *arena, bool *ret_changed, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
@@ -140,7 +145,8 @@ static enum kl_rc create_user(
         .created_us = u->now_us,
         .updated_us = u->now_us,
     };
-    if (kl__was_erased(u->run->e, p->id)) { /* tokens of that user stay dead */
+    if (kl__was_erased(u->run->e, p->id)) {
+        /* a random epoch keeps the tokens of an erased user with the same ID invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
     KL_TRY(save_user(u, s, &n, err));
@@ -148,6 +154,8 @@ static enum kl_rc create_user(
     return KL_OK;
 }
 
+/* Applies ALTER USER to the record `old` and saves it. Changing the password, the role or the users that the account
+ * acts for invalidates the account's tokens. */
 static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     KL_TRY(check_role(u, old, err));
@@ -162,7 +170,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         (u->hash[0] == '\0' || (u->old_hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->old_hash)))) {
         return changed_meanwhile(p, err);
     }
-    /* The same password keeps its hash: see hash_password. */
+    /* hash_password reuses the stored hash if the password is unchanged, so equal hashes mean no change. */
     if (p->set_password && !kl_slice_eq_str(old->password_hash, u->hash)) {
         old->password_hash = kl_slice_str(u->hash);
         old->auth_type = is_root(p->id) ? KL_AUTH_INTERNAL : KL_AUTH_PASSWORD;
@@ -174,7 +182,8 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     if (p->set_acts_for && !kl_slice_eq(old->acts_for, p->acts_for)) {
         old->acts_for = p->acts_for;
-        u->ends_sessions = true; /* and with them the live queries of users who are not among its any more */
+        /* this also ends live queries on behalf of users that the account no longer acts for */
+        u->ends_sessions = true;
     }
     old->token_epoch += u->ends_sessions;
     if (p->set_email) {
@@ -206,7 +215,8 @@ static void ask_erasure(struct user_stmt *u, struct kl__shard *s) {
         KL_FMT(u->erasure.user), id);
 }
 
-/* IMMEDIATELY also ends the grace period of a user who was dropped before. */
+/* Marks the user as dropped, and requests erasure if there is no grace period or IMMEDIATELY is specified. IMMEDIATELY
+ * also ends the grace period of a user who was dropped earlier. */
 static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (is_root(old->id)) {
@@ -224,6 +234,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     return KL_OK;
 }
 
+/* Restores a dropped user. The e-mail address is cleared if another account has taken it in the meantime. */
 static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (old->deleted_us == 0) {
@@ -244,11 +255,13 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
     return KL_OK;
 }
 
-/* Statements that find a dropped user too. */
+/* Returns true if the statement also applies to a user who has been dropped. */
 static bool takes_dropped(const struct kl_plan *p) {
     return p->kind == KL_PLAN_RESTORE_USER || (p->kind == KL_PLAN_DROP_USER && p->user->immediately);
 }
 
+/* Looks up the user and dispatches by statement kind. Sets *ret_changed to false if IF EXISTS or IF NOT EXISTS skips
+ * the statement. */
 static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct kl__shard *s, bool *ret_changed) {
     const struct kl_plan *plan = u->stmt->bound.plan;
     const struct kl_plan_user *p = plan->user;
@@ -276,7 +289,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
                                                 : drop_user(u, &old, s, &u->cmd.err);
 }
 
-/* What was changed, in words; never the password. */
+/* Returns a description of the changed attributes for the audit log. It never contains the password. */
 static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_plan_user *p = plan->user;
     struct kl_buf text = {0};
@@ -315,7 +328,8 @@ static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* On the loop. */
+/* Completes the statement on the event loop. After a successful commit, invalidates cached tokens, starts the erasure
+ * and ends the user's sessions as needed, and sends the result. */
 static void user_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, cmd);
@@ -351,9 +365,10 @@ static void user_done(struct kl_task *t) {
     r->go_on(r);
 }
 
-/* ---- before it ---- */
+/* ---- before the write: validation and password hashing ---- */
 
-/* To try something out, on a server that nobody else reaches, any password will do. */
+/* Checks the new password against the password policy. A server that other machines cannot reach accepts short
+ * passwords, to make it easy to try out. */
 static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
     struct kl_password_policy policy = u->run->e->o.passwords;
     struct kl_slice password = u->stmt->bound.plan->user->password;
@@ -368,7 +383,9 @@ static enum kl_rc to_writer(struct user_stmt *u) {
     return kl__cmd_post(&u->cmd);
 }
 
-/* What the writer will find is looked at before, to spare the work and to ask for the old password. */
+/* Verifies the old password, if one is specified, and hashes the new one into u->hash. The user record is read first,
+ * both for that verification and to avoid hashing if the writer will not set the password. An unchanged password keeps
+ * its stored hash. */
 static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     struct kl_engine *e = u->run->e;
@@ -380,7 +397,7 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         return rc;
     }
     if ((rc == KL_OK) == creates) {
-        return KL_OK; /* nothing will be set: the writer says why */
+        return KL_OK; /* no password will be set, and the writer reports the reason */
     }
     if (p->old_password.ptr != NULL) {
         struct kl__attempt a = {.account = p->id, .password = p->old_password};
@@ -415,6 +432,8 @@ static void on_turn(struct kl__hash_job *j) {
     }
 }
 
+/* Validates the statement and posts it to a hashing thread if it sets a password, or directly to the metadata writer
+ * otherwise. */
 static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     const struct kl_plan_user *p = s->bound.plan->user;
     struct user_stmt *u = KL_ARENA_NEW(r->x->arena, struct user_stmt);
@@ -442,7 +461,7 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
 
 void kl__user_start(struct kl__run *r, struct kl__stmt *s) {
     kl_err_clear(r->err);
-    enum kl_rc rc = begin_user(r, s); /* KL_OK: the run belongs to another thread now */
+    enum kl_rc rc = begin_user(r, s); /* on success, another thread now owns the run */
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_resume(r);

@@ -1,7 +1,7 @@
-/* CREATE VIEW and DROP VIEW, and the columns of a query for them and for CREATE TABLE AS.
+/* CREATE VIEW and DROP VIEW, and the derivation of a query's columns for views and CREATE TABLE AS.
  *
- * The names and types of a query's columns are what its executor says before the first row. The query runs in the query
- * pool with every table read as empty and stops at that point. */
+ * The executor reports the names and types of a query's columns before the first row. To obtain them, the query runs in
+ * the query pool with every table treated as empty, and is stopped at that point. */
 #include "engine/ddl/ddl_internal.h"
 #include "types/pg_type.h"
 
@@ -30,12 +30,12 @@ enum kl_rc kl__ddl_columns(
     }
     for (size_t i = 0; i < n; i++) {
         if (stored && is_system(cols[i].name)) {
-            continue; /* the new table has its own */
+            continue; /* the new table has its own system columns */
         }
         struct kl_slice name = kept < p->n_columns ? p->columns[kept] : cols[i].name;
         struct kl_column_def *c = &defs[kept++];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
-        c->type.pg = KL_PG_DEFAULT; /* the catalog does not keep it */
+        c->type.pg = KL_PG_DEFAULT; /* the catalog does not store the PostgreSQL type */
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
     if (p->n_columns > kept) {
@@ -89,7 +89,7 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
 
 /* ---- CREATE VIEW ---- */
 
-/* Binds the view as it would be read. */
+/* Binds a SELECT from the view against `cat` to check that the view can be read. */
 static enum kl_rc try_view(
     struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl__run *r = d->run;
@@ -119,7 +119,8 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(try_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err)); /* it may reach itself now */
+    /* the new definition may have made the view refer to itself */
+    KL_TRY(try_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
     kl__ddl_say(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     return kl__ddl_audit(d, existed ? "replaced" : "");
 }
@@ -134,8 +135,9 @@ void kl__ddl_view_start(struct kl__ddl *d) {
     kl__ddl_to_writer(d, create_view);
 }
 
-/* ---- a table that is renamed ---- */
+/* ---- renaming a table that views refer to ---- */
 
+/* Replaces the query text of view `v` in the draft catalog, keeping its columns. */
 static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, struct kl_slice sql, struct kl_err *err) {
     struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->x->arena, struct kl_column_def, v->n_cols + 1);
     KL_TRY(cols != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
@@ -171,7 +173,8 @@ enum kl_rc kl__ddl_rename_in_views(
         kl_buf_deinit(&sql);
         KL_TRY(rc);
     }
-    for (size_t i = 0; i < kl_cat_n_tables(before); i++) { /* when all have it, since they may read each other */
+    for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
+        /* bind the views only after all have been rewritten, because they may read each other */
         const struct kl_table *v = kl_cat_table_at(before, i);
         struct kl_slice ns = kl_slice_str(v->ns), own = kl_slice_str(v->name);
         struct kl_err ignored;
@@ -187,7 +190,8 @@ enum kl_rc kl__ddl_rename_in_views(
 
 /* ---- DROP VIEW ---- */
 
-/* Views name what they read, and nothing lists them. Those depend on t that name it, could be read, and cannot now. */
+/* The catalog does not track view dependencies. A view is considered to depend on `t` if its text contains the name of
+ * `t`, it could be bound before the change, and it cannot be bound now. */
 enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     struct kl_cat *before = kl__writer_current()->cat;
     const struct kl_table **gone =

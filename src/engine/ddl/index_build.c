@@ -1,19 +1,18 @@
-/* CREATE INDEX and DROP INDEX.
+/* Builds an index in the background, concurrently with writes.
  *
- *   BUILDING   one catalog change while the writers stand still: from then on every writer keeps the index up for what
- *              it writes
- *      |       background thread, partition after partition: rows from an iterator, entries encoded here; the writer of
- *              the shard puts those whose row
- *      |       is still there, some hundred rows a command, between the commands of everybody else
- *   READY      a second catalog change: from then on plans use it
+ *   BUILDING   set by a catalog change while the writers are paused; from then on, every writer maintains the index
+ *      |       for the rows that it writes
+ *      |       A background thread scans one partition at a time and encodes the entries. The shard's writer stores
+ *      |       those whose row still exists, one chunk per command, interleaved with other commands.
+ *   READY      set by a second catalog change; from then on, plans use the index
  *
- * Nothing waits but the statement itself. An entry may be put twice, by the writer that changed its row and by the
- * builder: it is the same entry. A unique index fails when two rows of a partition have the same values: then, and when
- * the client goes away, it is dropped again. A crash or stop leaves it BUILDING; kl__index_resume starts over at the
- * next start.
+ * Only the statement itself waits for the build. An entry may be written twice, by the writer that changed its row and
+ * by the build, which is harmless because both entries are identical. The index is dropped again if it is unique and
+ * two rows of a partition have the same values, or if the client disconnects. A crash or shutdown leaves it in state
+ * BUILDING, and kl__index_resume restarts the build at the next startup.
  *
- * An index that is there already, because a transaction has committed it, is not dropped for what can pass, such as a
- * full disk: it stays BUILDING, its COMMIT is answered, and a timer starts over. */
+ * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
+ * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/index/vector.h"
 #include "engine/scan/tiers.h"
@@ -23,9 +22,9 @@
 #define TARGET "index"
 #define CHUNK_ROWS 2048
 #define CHUNK_BYTES ((size_t)1 << 20)
-#define FILE_ENTRIES 10000 /* as many are worth a file */
+#define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to a file */
 
-/* Rows of one partition on their way to the writer. */
+/* A group of index entries from one partition, sent to the writer thread as one command. */
 struct chunk {
     struct kl__cmd cmd;
     struct build *build;
@@ -33,28 +32,29 @@ struct chunk {
     struct kl_arena arena;
     struct entry {
         int64_t seq;
-        struct kl_slice key; /* of the entry */
+        struct kl_slice key; /* encoded key of the index entry */
         bool sole;
     } * entries;
     size_t n;
 };
 
-/* One index being built: by a statement, or resumed at the start. */
+/* State of one index build, started by a statement or resumed in the background. */
 struct build {
     struct kl_task task;
     struct kl_shard_call call;
     struct kl_engine *engine;
-    struct kl__ddl *ddl;   /* the statement that makes it, or NULL */
-    struct kl__run *waits; /* for it, after a COMMIT: it goes on whatever becomes of it; or NULL */
+    struct kl__ddl *ddl; /* CREATE INDEX statement that started the build, or NULL */
+    /* request that waits for the build after its COMMIT, or NULL; it resumes whether or not the build succeeds */
+    struct kl__run *waits;
     uint32_t table, index;
-    bool again; /* it is still BUILDING at the end, and tried later */
+    bool again; /* the index stays in state BUILDING when this build ends, and the build is retried later */
     enum kl_rc rc;
     struct kl_err err;
-    struct kl_table *t; /* counted: newest definition when the partition under way was begun */
+    struct kl_table *t; /* newest table definition as of the start of the current partition; holds a reference */
     const struct kl_index *ix;
-    int64_t watermark; /* of the partition under way: rows at or below it are archived */
+    int64_t watermark; /* rows of the current partition with a _seq at or below this value are archived */
     struct chunk chunk;
-    size_t n_entries; /* sent so far */
+    size_t n_entries; /* number of entries sent to the writer so far */
     struct kl_buf tmp;
     struct kl__wait writer;
 };
@@ -76,7 +76,8 @@ static void build_free(struct build *b) {
     free(b);
 }
 
-/* Answers the statement, if there is one, and ends the build. Any thread. */
+/* Frees the build, and finishes the statement or resumes the request that waits for it, if any. May be called from any
+ * thread. */
 static void end_build(struct build *b) {
     struct kl__ddl *d = b->ddl;
     struct kl__run *waits = b->waits;
@@ -86,7 +87,8 @@ static void end_build(struct build *b) {
     } else if (rc != KL_OK && rc != KL_E_SHUTTING_DOWN) {
         kl_log_warn(TARGET, "an index was not built%s: %s", b->again ? " yet" : "", b->err.msg);
     }
-    if (b->again && waits != NULL) { /* nor does it wait for the others of its COMMIT: the timer finds them too */
+    if (b->again && waits != NULL) {
+        /* the request does not wait for the remaining indexes of its COMMIT either; the timer builds those too */
         kl_catalog_forget(&waits->defined);
     }
     build_free(b);
@@ -110,8 +112,9 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
     return KL_E_CONSTRAINT;
 }
 
-/* KL_E_NOT_FOUND: replaced or deleted since it was read. Archived rows are when they are marked; none has moved
- * meanwhile. */
+/* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
+ * archived row, that is the case if it is marked as dead. No rows are archived while their partition is being
+ * indexed. */
 static enum kl_rc is_live(struct build *b, struct kl__writer *w, struct kl__shard *s, int64_t seq) {
     struct kl__partition p = {.engine = b->engine, .table = b->t, .scope = *b->chunk.scope, .batch = s->batch};
     struct kl_key row;
@@ -123,12 +126,14 @@ static enum kl_rc is_live(struct build *b, struct kl__writer *w, struct kl__shar
     return rc == KL_OK ? KL_E_NOT_FOUND : rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Writes one index entry if its row still exists. Fails if the entry is unique and its key belongs to another row. */
 static enum kl_rc put_entry(struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en) {
     struct kl_key key = {.len = (uint16_t)en->key.len};
     int64_t owner;
     enum kl_rc rc = is_live(b, w, s, en->seq);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* replaced or deleted meanwhile: its writer has seen to the index */
+        /* the write that replaced or deleted the row has already updated the index */
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     memcpy(key.data, en->key.ptr, en->key.len);
     if (en->sole) {
@@ -160,6 +165,7 @@ static void chunk_done(struct kl_task *t) {
 
 /* ---- in the background ---- */
 
+/* Sends the collected entries to the shard's writer, waits for their commit and empties the chunk. */
 static enum kl_rc send_chunk(struct build *b) {
     struct chunk *k = &b->chunk;
     if (k->n == 0) {
@@ -180,6 +186,7 @@ static enum kl_rc send_chunk(struct build *b) {
     return k->cmd.rc;
 }
 
+/* Encodes a row's index entry into the current chunk, and sends the chunk if it is full. */
 static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     struct chunk *k = &b->chunk;
     struct kl_row_view view;
@@ -205,7 +212,7 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     return k->n == CHUNK_ROWS || k->arena.used > CHUNK_BYTES ? send_chunk(b) : KL_OK;
 }
 
-/* Before each chunk: has the client gone, is the statement's time over? */
+/* Fails if the statement was canceled or has timed out. Called before each chunk. */
 static enum kl_rc check_stop(struct build *b) {
     enum kl_rc rc = kl_until_check(&b->ddl->run->ctx.until, &b->err);
     if (rc == KL_E_TIMEOUT) {
@@ -214,7 +221,8 @@ static enum kl_rc check_stop(struct build *b) {
     return rc;
 }
 
-/* The newest definition: rows may have been written under it. */
+/* Switches the build to the newest table definition, because rows may have been written under it. Returns
+ * KL_E_NOT_FOUND if the index or table was dropped. */
 static enum kl_rc refresh_table(struct build *b) {
     struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
     struct kl_table *t = kl_cat_table_by_id(cat, b->table);
@@ -233,7 +241,7 @@ static enum kl_rc refresh_table(struct build *b) {
 
 static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct build *b = ctx;
-    (void)err; /* b->err has it */
+    (void)err; /* errors are stored in b->err */
     if (b->engine->stopping) {
         return fail_stopping(&b->err);
     }
@@ -243,12 +251,13 @@ static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     return add_row(b, bytes, seq);
 }
 
+/* Indexes all rows of one partition from a snapshot, while preventing the table's rows from being archived. */
 static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct build *b = ctx;
     kl__cold_hold_still(b->engine, b->table);
     struct kl__partition_at at = {.scope = scope, .snap = kl_snapshot_take(b->engine->o.store)};
-    enum kl_rc rc =
-        refresh_table(b); /* after the snapshot: what it shows was written under this definition or an older one */
+    /* must follow the snapshot, so that every row in it was written under this definition or an older one */
+    enum kl_rc rc = refresh_table(b);
     if (rc == KL_OK) {
         struct kl__partition p = {.engine = b->engine, .table = at.table = b->t, .scope = *scope, .snap = at.snap};
         rc = kl__watermark(&p, &b->watermark, &b->err);
@@ -266,10 +275,11 @@ static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struc
     return rc;
 }
 
-/* A vector index follows the rows without the writers. */
+/* Builds the graph of a vector index for one partition. Vector indexes track the rows without involving the writer
+ * threads. */
 static enum kl_rc build_graph(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct build *b = ctx;
-    (void)err; /* b->err has it */
+    (void)err; /* errors are stored in b->err */
     KL_TRY(refresh_table(b));
     return kl__vector_build(b->engine, b->t, b->ix, scope, b->ddl != NULL ? &b->ddl->run->ctx.until : NULL, &b->err);
 }
@@ -284,7 +294,8 @@ static enum kl_rc op_remove(struct kl__ddl_change *c, struct kl_err *err) {
     return kl_cat_drop_index(b->engine->o.catalog, b->table, b->index, err);
 }
 
-/* The second catalog change: the index is of use, or goes again. */
+/* Makes the second catalog change on the metadata writer: marks the index READY if the build succeeded, and drops it
+ * otherwise. */
 static void run_end(struct kl_shard_call *call) {
     struct build *b = KL_CONTAINER_OF(call, struct build, call);
     bool good = b->rc == KL_OK;
@@ -297,16 +308,19 @@ static void run_end(struct kl_shard_call *call) {
         b->rc = rc;
         b->err = err;
     }
-    if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) { /* that code has the request sent again */
+    if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) {
+        /* returning KL_E_NOT_LEADER would cause the request to be retried */
         b->rc = kl_fail(&b->err, KL_E_COMMIT_UNKNOWN,
             "The cluster's leader changed while the index was being built: the next one goes on with it");
     }
     kl__wait_done(&b->writer);
 }
 
-/* Whether the same may go well later: nothing is wrong with the index or its rows. */
+/* Returns true if a build that failed with `rc` may succeed later, because the cause is not the index or its rows. */
 static bool can_pass(enum kl_rc rc) { return kl_rc_retryable(rc) || rc == KL_E_COMMIT_UNKNOWN; }
 
+/* Runs a build on a background thread: indexes every partition, and then marks the index READY, drops it, or leaves it
+ * to be retried. */
 static void run_build(struct kl_task *t) {
     struct build *b = KL_CONTAINER_OF(t, struct build, task);
     struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
@@ -319,7 +333,7 @@ static void run_build(struct kl_task *t) {
         kl_table_ref(b->t);
         kl__visit_partition *visit = b->ix->method == KL_INDEX_HNSW ? build_graph : build_partition;
         b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
-        if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) { /* that grows as it is used */
+        if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) { /* a text index is populated on demand */
             b->rc = kl__each_partition(b->engine, b->table, visit, b, &b->err);
         }
     }
@@ -340,9 +354,10 @@ static void run_build(struct kl_task *t) {
     end_build(b);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting builds ---- */
 
-/* False: the server stops. It stays BUILDING then, and is finished at the next start. */
+/* Queues the build. Returns false if the server is shutting down, in which case the index stays in state BUILDING until
+ * the next startup. */
 static bool start_build(struct build *b, uint32_t table, uint32_t index) {
     b->table = table;
     b->index = index;
@@ -364,7 +379,7 @@ void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index) {
     }
 }
 
-/* The next one of the table that is still to be filled; NULL: there is none. */
+/* Returns the table's first index in state BUILDING at or after position `from`, or NULL if there is none. */
 static const struct kl_index *find_unfilled(const struct kl_table *t, size_t from) {
     while (from < t->n_indexes && t->indexes[from].state != KL_INDEX_BUILDING) {
         from++;
@@ -379,12 +394,13 @@ bool kl__index_build_committed(struct kl__run *r) {
         const struct kl_table *t = d.is != NULL ? kl_cat_table_by_id(now, d.is->id) : NULL;
         const struct kl_index *ix = t != NULL ? find_unfilled(t, 0) : NULL;
         while (ix != NULL && (kl_table_index(d.is, ix->id) == NULL || (d.was && kl_table_index(d.was, ix->id)))) {
-            ix = find_unfilled(t, (size_t)(ix - t->indexes) + 1); /* somebody else's */
+            /* skip indexes that this transaction did not create */
+            ix = find_unfilled(t, (size_t)(ix - t->indexes) + 1);
         }
         if (ix != NULL) {
             b = build_new(r->e);
             b->waits = r;
-            if (!start_build(b, t->id, ix->id)) { /* the next start fills it */
+            if (!start_build(b, t->id, ix->id)) { /* the index will be built at the next startup */
                 build_free(b);
                 kl_cat_release(now);
                 return false;

@@ -1,10 +1,10 @@
-/* What accounts need in the store, made when a server begins to write: the topic auth.mails where people may sign up,
- * and the index of e-mail addresses in a store that is older than it. Mostly both are there, and nothing is
+/* Creates the objects that user accounts need, when a server starts accepting writes: the topic auth.mails if sign-up
+ * is enabled, and the index of e-mail addresses if the store predates that index. Usually both exist and nothing is
  * committed. */
 #include "engine/ddl/ddl.h"
 #include "engine/topics/topics.h"
 
-#define MAILS_RETENTION_S 86400 /* the messages have addresses and tokens */
+#define MAILS_RETENTION_S 86400 /* kept short because the messages contain e-mail addresses and tokens */
 #define MAILS_RETENTION_BYTES (UINT64_C(1) << 30)
 #define MAILS_VISIBILITY_S 60
 
@@ -61,7 +61,7 @@ void kl__prepare_accounts(struct kl_engine *e) {
     kl_engine_call_always(e, &x.call);
     kl__wait_for(&x.wait);
     kl__wait_deinit(&x.wait);
-    if (x.rc != KL_OK) { /* on a full disk the server still starts */
+    if (x.rc != KL_OK) { /* only warn, so that the server can still start on a full disk */
         kl_log_warn("auth", "the topic auth.mails or the index of e-mail addresses is missing until the next start: %s",
             err.msg);
     }

@@ -1,5 +1,6 @@
-/* The namespaces of temporary tables: one is made with a connection's first table, and dropped once no server lists
- * such a connection. So its end and a crash are the same here. */
+/* Manages the namespaces of temporary tables. A namespace is created with a connection's first temporary table, and
+ * dropped once no node reports that connection as open. A normal disconnect and a crash are therefore handled the same
+ * way. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/jobs/connections.h"
 #include "engine/shard/ask.h"
@@ -7,8 +8,8 @@
 
 #include <stdlib.h>
 
-#define TABLES_MAX 100 /* of one connection */
-#define GONE_MS 60000  /* a server of the cluster that is silent for so long has no connections */
+#define TABLES_MAX 100 /* maximum number of temporary tables per connection */
+#define GONE_MS 60000  /* a node that has not responded for this long is assumed to have no connections */
 
 enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl__writer_current()->cat, name);
@@ -20,9 +21,9 @@ enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struc
                : kl_fail(err, KL_E_TOO_LARGE, "a connection has at most %d temporary tables: drop some", TABLES_MAX);
 }
 
-/* ---- whose connections are there ---- */
+/* ---- finding the open connections ---- */
 
-/* Appends 8 bytes. */
+/* Appends the number of the connection's temporary namespace, if it has one, to the buffer as 8 little-endian bytes. */
 static enum kl_rc put_number(void *out, const struct kl_activity *a) {
     if (a->connection->temporary != 0) {
         kl_buf_le64(out, a->connection->temporary);
@@ -49,7 +50,8 @@ static bool take_numbers(void *ctx, struct kl_slice answer) {
     return true;
 }
 
-/* False: one that may still have connections has not answered. */
+/* Collects the temporary namespace numbers in use on the other nodes. Returns false if a node that may still have
+ * connections did not respond. */
 static bool ask_other_servers(struct kl_engine *e, struct owners *o) {
     struct kl__peers peers;
     size_t there = 0;
@@ -76,7 +78,9 @@ static bool has_number(const struct kl_buf *numbers, uint64_t number) {
 struct sweep {
     struct kl_shard_call call;
     struct kl__ddl_change change;
-    struct kl_cat *cat; /* from before the connections were listed: a namespace made since may be a new one's */
+    /* catalog snapshot taken before the connections were listed, because a namespace created later may belong to an
+     * unlisted new connection */
+    struct kl_cat *cat;
     struct owners owners;
 };
 
@@ -113,7 +117,7 @@ static void free_sweep(struct sweep *s) {
 
 static void run_sweep(struct kl_shard_call *call) {
     struct sweep *s = KL_CONTAINER_OF(call, struct sweep, call);
-    struct kl_err ignored = {0}; /* the next sweep tries again */
+    struct kl_err ignored = {0}; /* on failure, the next sweep tries again */
     (void)kl__ddl_change(&s->change, &ignored);
     free_sweep(s);
 }

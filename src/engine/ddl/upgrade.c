@@ -1,12 +1,14 @@
-/* The format of a cluster: upgrade.h.
+/* Manages the data format version of a cluster; see upgrade.h.
  *
- * The entry that raises it is the last one of the old format. A member that went back to an older program at that very
- * moment can therefore read it, and ends with a sentence that says why. */
+ * The log entry that raises the version is the last one written in the old format. A member that was downgraded to an
+ * older server version at the same time can therefore still read the entry, and exits with a message that explains the
+ * problem. */
 #include "engine/ddl/upgrade.h"
 
 #define TARGET "cluster"
 
-/* The record is on the disk before anything in a new form is: an older program finds it at its start. */
+/* The format record is flushed before anything is written in the new format, so that an older server version finds it
+ * at startup. */
 void kl__format_adopt(struct kl_engine *e, unsigned format) {
     struct kl_err err;
     if (format <= kl_format()) {
@@ -37,7 +39,7 @@ enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
     return rc == KL_E_NOT_FOUND ? commit_format(e, kl_format_newest(), err) : rc;
 }
 
-/* Appends each member that stands in the way, and why. */
+/* Appends a description of each member that prevents the upgrade, because it is offline or runs an older version. */
 static void name_obstacles(const struct kl_cluster_state *s, struct kl_buf *out) {
     unsigned newest = 0;
     for (size_t i = 0; i < s->n_members; i++) {

@@ -1,16 +1,18 @@
-/* The format of a cluster (base/format.h): how it is written down, raised, and put in use. */
+/* Stores, upgrades and activates the data format version of a cluster (see base/format.h). */
 #ifndef KL_ENGINE_DDL_UPGRADE_H
 #define KL_ENGINE_DDL_UPGRADE_H
 
 #include "engine/ddl/ddl.h"
 #include "log/format_record.h"
 
-/* On the writer, before a new leader takes commands: a cluster without a format gets this program's newest. */
+/* Commits the newest format that this server supports, if the cluster has no format record yet. Runs on the writer
+ * thread before a new leader accepts commands. */
 enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err);
-/* On the writer, once the store has a new record. It waits for the store's disk when the format rises. */
+/* Starts using `format` if it is newer than the current one, blocking until the store has written the format record to
+ * disk. Runs on the writer thread after a new format record has reached the store. */
 void kl__format_adopt(struct kl_engine *e, unsigned format);
-/* CLUSTER UPGRADE, in a cluster; waits for the writer. KL_E_EXEC: a member is away, or runs an older program than
- * another one. */
+/* Runs CLUSTER UPGRADE and blocks until the writer thread has finished. The server must be part of a cluster. Returns
+ * KL_E_EXEC if a member is offline or runs an older version than another member. */
 enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err);
 
 #endif
