@@ -1,18 +1,18 @@
-/* See allowance.h. Any thread. */
+/* Write budgets of agent tokens. See allowance.h. Any thread. */
 #include "engine/dml/allowance.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 
 struct kl__meters {
-    pthread_mutex_t lock;   /* a leaf */
-    struct kl_map by_token; /* guarded by lock, as the meters are */
+    pthread_mutex_t lock;   /* leaf lock */
+    struct kl_map by_token; /* token id -> struct kl__meter; the map and the meters are protected by lock */
 };
 
 struct kl__meter {
     struct kl__meters *all;
     size_t calls;
-    struct kl_agent_usage usage; /* its writes include `pending` */
+    struct kl_agent_usage usage; /* usage.writes includes `pending` */
     uint64_t pending;
 };
 
@@ -49,7 +49,8 @@ void kl__allowance_init(struct kl_allowance *a, struct kl__meters *all, const st
     *a = (struct kl_allowance){.meter = m, .agent = agent};
 }
 
-/* Within one hour the meter is ahead of the log, unless another server has led meanwhile. */
+/* Within the same hour, the meter is at least as current as the call log, unless another node was the leader in the
+ * meantime. */
 void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *logged) {
     struct kl__meter *m = a->meter;
     pthread_mutex_lock(&m->all->lock);
@@ -70,7 +71,8 @@ enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct k
     struct kl_agent_usage others = m->usage;
     others.writes -= a->pending;
     bool fits = rows == 0 || a->agent->max_writes == 0 || others.writes + rows <= a->agent->max_writes;
-    uint64_t held = fits ? rows : 0; /* the commit fails, and other calls need not wait to hear of it */
+    /* if the rows do not fit, the commit will fail, so release its reservation for other calls now */
+    uint64_t held = fits ? rows : 0;
     m->usage.writes = others.writes + held;
     m->pending += held - a->pending;
     a->pending = held;

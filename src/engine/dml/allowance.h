@@ -1,38 +1,44 @@
-/* The rows that a call of an agent writes, counted before their commit against its token's MAX_WRITES.
+/* Counts the rows that an agent's call writes against its token's MAX_WRITES, before they are committed.
  *
- * The calls of one token share a meter, so that together they cannot overshoot. A meter lives while one of them is
- * under way, and begins with the sum that the log of calls has (agents/calls.h). */
+ * Concurrent calls with the same token share a meter, so that together they cannot exceed the limit. A meter exists
+ * while at least one such call is running. It starts from the total in the call log (agents/calls.h). */
 #ifndef KL_ENGINE_DML_ALLOWANCE_H
 #define KL_ENGINE_DML_ALLOWANCE_H
 
 #include "auth/auth.h"
 
 struct kl__meters;
+/* Creates an empty set of meters. Free it with kl__meters_free. */
 struct kl__meters *kl__meters_new(void);
-void kl__meters_free(struct kl__meters *all); /* accepts NULL */
+void kl__meters_free(struct kl__meters *all); /* Frees the set of meters. Accepts NULL. */
 
-/* A token's use of its budgets in one hour, which begins with a call. */
+/* A token's usage of its budgets within a one-hour window, which starts with a call. */
 struct kl_agent_usage {
     int64_t since_us;
-    uint64_t reads, writes; /* rows */
+    uint64_t reads, writes; /* numbers of rows read and written */
 };
 
-/* One call's part of a meter. It belongs to the thread that runs the call. */
+/* One call's share of a meter. It is owned by the thread that runs the call. */
 struct kl_allowance {
     struct kl__meter *meter;
     const struct kl_agent *agent;
-    uint64_t committed, pending; /* rows; pending: of the commit under way */
+    uint64_t committed, pending; /* rows already committed, and rows reserved for the current commit */
 };
-/* Before the log is asked for the usage; kl__allowance_grant follows with its answer. */
+/* Attaches a call to its token's meter. Call this before reading the usage from the call log, then pass that usage to
+ * kl__allowance_grant. */
 void kl__allowance_init(struct kl_allowance *a, struct kl__meters *all, const struct kl_agent *agent);
+/* Updates the meter with the usage read from the call log. */
 void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *logged);
-/* The commit under way has so many rows now; fewer when it runs again. KL_E_BUDGET. Accepts NULL, as the next. */
+/* Sets the number of rows reserved for the current commit, replacing any earlier reservation; a retry may reserve
+ * fewer. Returns KL_E_BUDGET if the rows exceed the token's budget. Accepts NULL. */
 enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct kl_err *err);
+/* Counts the reserved rows as committed. Accepts NULL. */
 void kl__allowance_commit(struct kl_allowance *a);
-/* After the log has the call's rows. Twice is fine. */
+/* Detaches the call from its meter. Call this after the call log has recorded the call's rows. Idempotent. */
 void kl__allowance_deinit(struct kl_allowance *a);
 
-/* KL_E_BUDGET for `wanted` more rows, with the time at which the hour ends and the statement that raises the budget. */
+/* Fails with KL_E_BUDGET for a call that needs `wanted` more rows. The message includes the time at which the budget
+ * resets, and the statement that raises it. */
 enum kl_rc kl__fail_budget(
     const struct kl_agent *agent, const struct kl_agent_usage *u, bool writes, uint64_t wanted, struct kl_err *err);
 

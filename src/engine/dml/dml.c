@@ -1,11 +1,12 @@
-/* INSERT, UPDATE and DELETE, on the writer of the rows' shard: what they share.
+/* Code shared by INSERT, UPDATE and DELETE, which run on the writer of the rows' shard.
  *
- * A statement is one command: it runs against store + batch behind a save point, so it sees what earlier commands of
- * the batch did, and it happens whole or not at all.
+ * A statement is one command. It runs against the store and the batch under a savepoint, so it sees the effects of
+ * earlier commands in the batch, and it is atomic.
  *
- * In the row family there is one live version per row. An update puts the new version at a new _seq, with its lineage,
- * and removes the old key; a delete puts a tombstone at a new _seq and removes the old key and the entries that name
- * it. Entries: one by primary key (dml.c), one in each secondary index (index_entries.c). */
+ * The row column family holds one live version of each row. An update writes the new version under a new _seq, with
+ * links to its original and previous versions, and deletes the old one. A delete writes a tombstone under a new _seq,
+ * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
+ * entry in each secondary index (index_entries.c). */
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/length.h"
 #include "engine/history/history.h"
@@ -57,7 +58,6 @@ enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_k
     return KL_OK;
 }
 
-/* is_new: there was no row with this key, so no cache has one. */
 void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
     char place[PK_PLACE_BYTES] = {1};
     uint64_t be = __builtin_bswap64((uint64_t)seq);
@@ -65,6 +65,7 @@ void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
     kl_batch_put_seq(b, KL_CF_PK, key, kl_slice(place, sizeof(place)), KL_SEQ_IN_VALUE);
 }
 
+/* Writes a primary key entry. is_new means that no row had this key before, so no cache needs to be invalidated. */
 static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is_new) {
     if (!is_new) {
         kl__key_changing(d->w, key);
@@ -107,7 +108,9 @@ static struct kl__partition place_of(const struct kl__dml *d) {
         .until = &d->cmd->ctx->until};
 }
 
-/* The cache has not heard of the batch: of an archived version a mark would tell, but a hot one may be gone. */
+/* Copies an archived row from the partition cache into w->old, or returns false. Hot rows are never taken from the
+ * cache, because it does not reflect the batch, which may have removed them. A removed archived row has a delete mark,
+ * which the caller has checked. */
 static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t seq) {
     struct kl__cached_partition *cached = kl__cached_partition_find(p->engine->partition_cache, d->t, d->scope.user);
     struct kl_slice bytes;
@@ -123,6 +126,7 @@ static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t
     return found;
 }
 
+/* Reads an archived row into w->old. Returns KL_E_NOT_FOUND if it has a delete mark or does not exist. */
 static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *err) {
     struct kl__partition p = place_of(d);
     struct kl_block *block;
@@ -216,7 +220,8 @@ enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals,
     if (d->guarding == NULL || !d->t->has_files) {
         return KL_OK;
     }
-    /* A policy that asks for a file's size or type has seen only what the client said. */
+    /* Check again, because a policy that tests a file's size or type has so far seen only the values sent by the
+     * client. */
     return kl__dml_check_row(d, old_vals != NULL ? p->update_guard : p->insert_guard, vals);
 }
 

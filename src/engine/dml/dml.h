@@ -1,4 +1,4 @@
-/* INSERT, UPDATE and DELETE on the writer. */
+/* Execution of INSERT, UPDATE and DELETE, on a writer thread or in an optimistic transaction. */
 #ifndef KL_ENGINE_DML_DML_H
 #define KL_ENGINE_DML_DML_H
 
@@ -6,206 +6,234 @@
 #include "engine/shard/writer.h"
 #include "file/file.h"
 
-/* For whom a statement runs, until when, and who pays. Its request has one; whoever works on the statement, on
- * whichever thread, gets a pointer to it. */
+/* The execution context of a statement: its session, deadline and memory account. Each request has one, shared by
+ * pointer with every thread that works on the statement. */
 struct kl__context {
     const struct kl_session *session;
-    int64_t now_us;       /* now(): the start of the transaction */
-    int64_t statement_us; /* the start of the statement */
-    int64_t begun_ns;     /* when the request left its loop */
+    int64_t now_us;       /* value of now(), which is the start of the transaction */
+    int64_t statement_us; /* start time of the statement */
+    int64_t begun_ns;     /* when the request was dispatched from its event loop */
     struct kl_until until;
-    bool brings_files;            /* of the table as it was when they came */
-    bool erases;                  /* part of an erasure: it keeps no history, and its files are due at once */
-    struct kl_charge *charge;     /* pays for rows that are kept in memory, or NULL */
-    struct kl_last_ids *last_ids; /* of its client, or NULL */
-    struct kl_steps steps;        /* of the expressions under way */
+    bool brings_files; /* the request uploaded files, which belong to the table as it was at upload time */
+    /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
+    bool erases;
+    struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
+    struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
+    struct kl_steps steps;        /* step budget of the expressions being evaluated */
 };
 
-/* Rows that an INSERT of given rows may leave out when they cannot go in. */
+/* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */
 struct kl__refusals {
-    size_t most; /* the one after them ends the statement, and the rows before it stay */
+    /* maximum number of rows to skip; the next invalid row ends the statement, but earlier rows are kept */
+    size_t most;
     size_t n, cap;
     struct {
-        size_t row; /* of the given ones, from 0 */
+        size_t row; /* zero-based index among the input rows */
         char *why;
     } * all;
-    bool ended; /* the last of them was one too many */
+    bool ended; /* the last listed row exceeded the maximum and ended the statement */
 };
+/* Empties the list and frees its messages, but not the array. */
 void kl__refusals_clear(struct kl__refusals *f);
 
-/* When the foreign keys of a statement have to hold. For all but the first, kl__keys_check_deferred follows. */
+/* When a statement's foreign keys are checked. Except with KL__KEYS_NOW, the caller must call kl__keys_check_deferred
+ * later. */
 enum kl__keys_time {
-    KL__KEYS_NOW,         /* at its end: it is a transaction of its own */
-    KL__KEYS_AS_DECLARED, /* at its end, unless they are deferred */
-    KL__KEYS_LATER,       /* it is one of the steps of a statement */
-    KL__KEYS_NO_ACTIONS,  /* later too, and children stay as they are: rows are being restored */
+    KL__KEYS_NOW,         /* at the end of the statement, which is its own transaction */
+    KL__KEYS_AS_DECLARED, /* at the end of the statement, unless the key is deferred */
+    KL__KEYS_LATER,       /* later, because the write is one step of a larger statement */
+    KL__KEYS_NO_ACTIONS,  /* later, and without running referential actions; used to restore rows */
 };
 
-/* An INSERT, UPDATE or DELETE on its way to a writer. */
+/* An INSERT, UPDATE or DELETE, as a command for a writer. */
 struct kl__write {
     struct kl__cmd cmd;
     struct kl__context *ctx;
     const struct kl_bound *bound;
-    struct kl__rows *given;     /* rows of the query inside the statement, or NULL; owned */
-    struct kl__rows *returning; /* what RETURNING answers, made when there is one; owned */
-    int64_t unseen_seq; /* rows with this _seq or above were written by the same statement, which does not see them; 0:
-                           none */
-    struct kl_sets
-        *sets; /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
+    struct kl__rows *given;     /* input rows from the statement's query or from COPY, or NULL; owned */
+    struct kl__rows *returning; /* result rows of RETURNING, created if the statement has that clause; owned */
+    /* Rows with this _seq or higher were written by the same statement and are invisible to it. 0 if there are none. */
+    int64_t unseen_seq;
+    /* Results of all policy subqueries, computed in the query pool. If NULL, the writer looks them up. Owned. */
+    struct kl_sets *sets;
     enum kl__keys_time keys;
-    uint64_t affected, unchanged;  /* out: rows written, and rows that an update left as they were */
-    bool skipped_other_users;      /* its result gets a notice (request/migration.h) */
-    int64_t change;                /* out, of kl__dml_apply: the number by which UNDO takes it back; 0: none */
-    struct kl__refusals *refusals; /* out; NULL: a row that cannot go in fails the statement */
-    /* Adds to the batch what has to be committed with the rows, or NULL. */
+    uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
+    /* the result gets a notice that other users' rows were not affected (request/migration.h) */
+    bool skipped_other_users;
+    int64_t change;                /* out, set by kl__dml_apply: the change number to use with UNDO, or 0 */
+    struct kl__refusals *refusals; /* out: skipped rows; if NULL, an invalid row fails the statement */
+    /* Optional callback that adds operations to the batch that must be committed together with the rows. */
     enum kl_rc (*keep)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 };
-void kl__write_deinit(struct kl__write *x); /* twice is fine */
-/* On the writer, against store + batch. KL_E_CONFLICT: a row that `given` names has a newer version, ask the query
- * again. */
+void kl__write_deinit(struct kl__write *x); /* Frees the rows and sets that the write owns. Idempotent. */
+/* Runs the statement against the store and the writer's batch. Returns KL_E_CONFLICT if a row in input_rows has since
+ * been changed; the caller must then run the query again. */
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
-/* The same as a command of its own. */
+/* Runs the statement as a standalone command, including its quota and history updates. For use as kl__cmd.apply. */
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s);
 
-/* One statement while it runs. */
+/* The state of a running statement. */
 struct kl__dml {
     struct kl__write *cmd;
     struct kl__writer *w;
     struct kl__shard *shard;
-    struct kl_table *t;   /* newest version; the plan's has the same */
-    struct kl_slice user; /* of the session */
+    struct kl_table *t;   /* the table from the writer's catalog; same version as in the plan */
+    struct kl_slice user; /* the session's user */
     struct kl_scope scope;
     struct kl_eval ev;
     struct kl_serials serials;
-    struct kl_guarding *guarding; /* NULL: the plan has no guard */
-    int64_t first_seq;            /* rows at or above it were written by this statement */
-    struct kl__max_key *max_key;  /* of the partition's keys, or NULL */
-    int64_t flush_watermark;      /* of the partition: kl__flush_watermark, once it is known */
+    struct kl_guarding *guarding; /* NULL if the plan has no policy filter */
+    int64_t first_seq;            /* rows with this _seq or higher were written by this statement */
+    struct kl__max_key *max_key;  /* upper bound of the partition's primary keys, or NULL */
+    int64_t flush_watermark;      /* cached result of kl__flush_watermark for the partition */
     bool flush_watermark_known;
-    size_t bytes;          /* of rows that were read and written */
-    size_t plan_bytes;     /* a measure of the expressions that are evaluated for each row */
-    struct kl__keys *keys; /* foreign_keys.c; NULL: the table has none, and is not referenced */
-    bool hides_values;     /* errors show none: a foreign key has led to rows that the caller must not read */
+    size_t bytes;      /* total size of the rows read and written */
+    size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
+    /* foreign key state (foreign_keys.c); NULL if the table has no foreign keys and is not referenced */
+    struct kl__keys *keys;
+    bool hides_values; /* omit values from errors, because a foreign key led to rows that the caller may not read */
     struct kl_err *err;
 };
 
 /* ---- dml.c ---- */
-/* Every few hundred rows: deadline and cancellation. */
+/* Checks the deadline, cancellation and the writer thread's work limit every few hundred rows. i is the row number. */
 enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i);
-/* The primary key of these column values, as the store has it. */
+/* Builds the store key of the primary key entry for these column values. */
 enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_key *ret);
-/* Place of the live version with this key; KL_E_NOT_FOUND. */
+/* Returns the _seq of the live row with this primary key, or KL_E_NOT_FOUND. */
 enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t *ret_seq);
-/* Removes the key entry of a row that goes. */
+/* Removes the primary key entry of a row that is being deleted. */
 enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals);
-/* A stored row's bytes, in the writer's buffer `old` until its next use. KL_E_NOT_FOUND: replaced or deleted.
- * KL_E_ARCHIVED: it would have to be read from a file, and others wait. */
+/* Returns the bytes of a stored row, valid until the writer's buffer `old` is next used. Returns KL_E_NOT_FOUND if the
+ * row was replaced or deleted. Returns KL_E_ARCHIVED if reading it from a file would block the writer thread. */
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
-/* The same for rows that are not archived: of others it is KL_E_NOT_FOUND. */
+/* Like kl__dml_get_row, but returns KL_E_NOT_FOUND for archived rows. */
 enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
-/* A version that is replaced or deleted, wherever it is. */
+/* Removes a row version that is being replaced or deleted. Adds a delete mark if the version may be archived. */
 enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq);
-/* Every column in order, then _seq. */
+/* Decodes a row into `row`, which receives all columns in order, followed by _seq. */
 enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row);
+/* Records a row change for history, quotas, topics and live queries. */
 enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev, struct kl_slice new_row,
     struct kl_slice old_row);
-/* Over vals[n_cols + 1] of a row that is written: the guard, which may be NULL, then CHECK constraints. */
+/* Checks a row to be written against the policy filter, which may be NULL, and then the CHECK constraints. vals has
+ * n_cols + 1 entries. */
 enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals);
-/* After that: kl__files_resolve, and the guard once more. old_vals: of the version before, or NULL. */
+/* Resolves the row's file references and checks the policy filter again. Call after kl__dml_check_row. old_vals is the
+ * previous version of the row, or NULL. */
 enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals);
-/* RETURNING over vals[n_cols + 1]; nothing without. */
+/* Evaluates RETURNING for a row of n_cols + 1 values, and appends the result. Does nothing if there is no RETURNING. */
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals);
-/* Appends the version of vals to the stored partition: row, key entry; not the indexes. vals[n_cols] becomes its _seq.
- * The bytes stay in w->row. key: that of vals; not looked at when the table has none. */
+/* Writes a new row version and its primary key entry, but no index entries. Stores the new _seq in vals[n_cols] and
+ * leaves the encoded row in w->row. key is the row's primary key, and is ignored if the table has none. */
 enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev);
-/* Replaces a stored version: checks, row, key, indexes, change, RETURNING. old_bytes and old_vals are the row's as it
- * was. */
+/* Replaces a stored row with vals. Runs the checks, writes the row with its key and index entries, and records the
+ * change. old_bytes and old_vals describe the previous version. */
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals);
 
 /* ---- serials.c ---- */
+/* Returns the next value of a SERIAL or identity column. s must be the `serials` member of a struct kl__dml. */
 enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err);
-/* After the rows, whose code is rc: the statement's counters go into the batch, or stay with the transaction. */
+/* Finishes the statement's counters, given the result rc of writing its rows. On a writer thread, their records are
+ * added to the batch; in an optimistic transaction, they are held until the commit. */
 enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc);
-void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id); /* last may be NULL */
+/* Records the latest id generated for a column, for currval() and lastval(). `last` may be NULL. */
+void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id);
 
 /* ---- max_key.c ---- */
-/* The max key of a partition (its prefix in the pk family), valid until the next call for its shard; NULL: none is
- * known. */
+/* Returns the cached max key of a partition, or NULL. `partition` is its key prefix in the pk column family. The result
+ * is valid until the next call for the same shard. */
 struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partition);
-/* The same, from store and batch: looks at each operation of the batch. NULL: none can be known. */
+/* Reads a partition's max key from the store and the batch, and caches it. The cost grows with the size of the batch.
+ * Returns NULL if the key cannot be read or is too long. */
 struct kl__max_key *kl__max_key_learn(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition);
-/* Whether the key is above every key that the partition has. */
+/* Returns true if `key` is greater than every key in the partition. */
 bool kl__max_key_is_below(const struct kl__max_key *c, struct kl_slice key);
-/* The key is put into the batch. */
+/* Raises the max key to `key` if that is greater. Call when the key is added to the batch. */
 void kl__max_key_raise(struct kl__max_key *c, struct kl_slice key);
-/* Others have put keys into the partition. */
+/* Discards a partition's cached max key. Call after keys were added without kl__max_key_raise. */
 void kl__max_key_forget(struct kl__shard *s, struct kl_slice partition);
 
 /* ---- dml_insert.c, dml_update.c ---- */
+/* Executes an INSERT, including its ON CONFLICT clause. */
 enum kl_rc kl__dml_insert(struct kl__dml *d);
+/* Executes an UPDATE or a DELETE. */
 enum kl_rc kl__dml_update_delete(struct kl__dml *d);
-/* Deletes the row with these bytes; `row` is room for its values. */
+/* Deletes the row with the given bytes and _seq. `row` is scratch space for its n_cols + 1 values. */
 enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row);
 
 /* ---- index_entries.c ---- */
-/* PostgreSQL's error for a key that is taken. */
+/* Fails with PostgreSQL's unique violation error. Omits the values if the caller may not be allowed to read them. */
 enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals);
-/* KL_E_NOT_FOUND when no row has these values, or one of them is NULL. Unique indexes. */
+/* Returns the _seq of the row that has these values in a unique index. Returns KL_E_NOT_FOUND if there is none, or if
+ * any of the indexed values is NULL. */
 enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq);
-/* Entries of all indexes follow a row. KL_E_CONSTRAINT when a unique one has it already. */
+/* Adds the index and file entries of a new row. Returns KL_E_CONSTRAINT on a unique violation. */
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
+/* Moves the index and file entries of an updated row to its new version. Returns KL_E_CONSTRAINT on a unique
+ * violation. */
 enum kl_rc kl__index_row_changed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq);
+/* Removes the index and file entries of a deleted row. */
 enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq);
 /* ---- file_uses.c ---- */
-/* Whether the guarded caller sees a stored row, the ith that is asked for. KL_E_NOT_FOUND: it is gone. */
+/* Sets *ret to whether the policies let the caller see the stored row `seq`. i counts the calls, for
+ * kl__dml_check_stop. Returns KL_E_NOT_FOUND if the row no longer exists. */
 typedef enum kl_rc kl__sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret);
-/* Makes every reference among vals that of a file of the partition which the caller may name. */
+/* Checks that each new file reference in vals refers to a file in the partition that the caller may use, and replaces
+ * it with the file's canonical reference. Returns KL_E_CONSTRAINT otherwise. */
 enum kl_rc kl__files_resolve(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__sees_row *sees);
-/* Entries of the files that a row names; the functions above call them. */
+/* Adds a use entry for each file that the row references. Called by the kl__index_row_* functions. */
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
+/* Removes the use entries of an old row version, and schedules a check for each file that the row no longer references.
+ * vals is the new version, or NULL for a deletion. */
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals);
 
 /* ---- file_bytes.c ---- */
-/* Whether files of the table may count for a user. */
+/* Returns true if the table's files can count toward a user's file storage. */
 static inline bool kl__files_may_count(const struct kl_table *t) {
     return t->has_files && (t->type == KL_TABLE_USER || (t->type == KL_TABLE_SHARED && kl_table_has_row_security(t)));
 }
-/* Of the files that count for a user, in those of his partitions and shared tables that this shard has. */
+/* Returns the total size of the files that count toward a user, in this shard's partitions of the user and shared
+ * tables. */
 enum kl_rc kl__files_bytes(
     struct kl__writer *w, struct kl__shard *s, struct kl_slice user, uint64_t *ret, struct kl_err *err);
-/* With each record that is put (sign 1) or deleted (-1). */
+/* Updates the size totals when a file record is added (sign 1) or deleted (sign -1). */
 enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
     int sign, struct kl_err *err);
 
 /* ---- file_forget.c ---- */
-/* Forgets a file, or nothing when there is none; its content is garbage unless another file has it. only_new: unless a
- * row has named it. */
+/* Deletes a file's record, if it exists. The content is marked as garbage unless another file shares it. If only_new is
+ * true, a file that a row has ever referenced is kept. */
 enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     int64_t id, bool only_new, struct kl_err *err);
-/* All files of a partition whose rows go: of a dropped table, of an erased user. Waits for the writer. */
+/* Deletes the records of all files in a partition, when its table is dropped or its user is erased. Blocks until the
+ * commits are done. */
 enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, struct kl_err *err);
-#define KL__FILE_DUE_ERASED 1 /* time of an entry 'd' that an erasure has left: long ago */
-/* For an erasure, in a SHARED table: of the files that the user has uploaded or that erased rows have named, those go
- * that no row names, and the others forget their uploader. Waits for the writer. */
+#define KL__FILE_DUE_ERASED 1 /* due time of the 'd' entries written by an erasure; far in the past */
+/* Handles the files of an erased user in a SHARED table: those that the user uploaded, and those that erased rows
+ * referenced. Deletes the files that no row references, and removes the user as uploader from the rest. Blocks until
+ * the commits are done. */
 enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err);
-/* Whether a row names the file; yes after an error. */
+/* Returns true if any row references the file. Also returns true if the lookup fails. */
 bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
 
-/* The entry of a row's primary key. */
+/* Adds the primary key entry that maps `key` to a row's _seq to the batch. */
 void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq);
 
-/* ---- index_entries.c: for others ---- */
-/* ret_sole: the entry's key has no _seq, its value has it (a unique index, no NULL among the columns). */
+/* ---- index_entries.c: also used by index builds ---- */
+/* Builds the key of a row's index entry. Sets *ret_sole if the _seq is stored in the entry's value instead of its key,
+ * which is the case in a unique index when no indexed value is NULL. */
 enum kl_rc kl__index_key(const struct kl_index *ix, const struct kl_scope *scope, const struct kl_val *vals,
     int64_t seq, struct kl_buf *tmp, struct kl_key *ret, bool *ret_sole, struct kl_err *err);
+/* Adds an index entry to the batch. k and sole are the results of kl__index_key. */
 void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq);
-/* _seq of the row that a sole entry names; KL_E_NOT_FOUND. */
+/* Returns the _seq stored in the value of a unique index entry, or KL_E_NOT_FOUND. */
 enum kl_rc kl__index_owner(
     struct kl_batch *b, const struct kl_key *k, struct kl_buf *tmp, int64_t *ret_seq, struct kl_err *err);
 

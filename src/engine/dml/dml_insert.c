@@ -1,39 +1,40 @@
-/* INSERT: rows from VALUES or from a query, with ON CONFLICT. */
+/* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
 #include "engine/dml/foreign_keys.h"
 
 #include <stdlib.h>
 
-/* A max_key is looked for when that is less work than looking up each key. */
+/* The partition's max key is loaded only if that is cheaper than looking up each key: the statement must have at least
+ * this many rows, and the batch must be small. */
 #define MAX_KEY_ROWS 32
-#define MAX_KEY_OPS 8 /* in the batch, for each row */
+#define MAX_KEY_OPS 8 /* maximum number of operations already in the batch, per inserted row */
 
 struct inserting {
     struct kl__dml *d;
     const struct kl_plan_insert *plan;
-    struct kl_val *vals;           /* every column, then _seq */
-    struct kl_val *wide;           /* ON CONFLICT DO UPDATE: old columns, their _seq, EXCLUDED */
-    struct kl_key *key;            /* of the row under way */
-    size_t row;                    /* its number, from 0 */
-    struct kl__stream_row *stream; /* STREAM: rows so far, else NULL */
+    struct kl_val *vals; /* all columns of the current row, followed by _seq */
+    struct kl_val *wide; /* for ON CONFLICT DO UPDATE: the old columns, their _seq, and the EXCLUDED columns */
+    struct kl_key *key;  /* primary key of the current row */
+    size_t row;          /* zero-based index of the current row */
+    struct kl__stream_row *stream; /* rows collected so far for a STREAM table; otherwise NULL */
     size_t n_stream;
-    int64_t deadline_ns; /* STREAM */
+    int64_t deadline_ns; /* expiry time of new STREAM rows */
 };
 
-/* Clients know it by its first words. */
+/* Fails with a primary key violation. Clients recognize this error by its prefix. */
 static enum kl_rc key_violation(struct kl__dml *d, const struct kl_val *vals) {
     enum kl_rc rc = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, vals);
     kl_err_prefix(d->err, "Primary key violation");
     return rc;
 }
 
-/* ---- the row's key ---- */
+/* ---- primary keys ---- */
 
 static bool is_generated(const struct kl_column *c) {
     return c->def.kind == KL_DEFAULT_SNOWFLAKE || c->def.kind == KL_DEFAULT_UUID_V7 || c->def.kind == KL_DEFAULT_ULID ||
            c->def.kind == KL_DEFAULT_SEQUENCE;
 }
 
-/* The column of the key that the server fills in this row; -1: none. */
+/* Returns the primary key column whose value the server generates for the current row, or -1. */
 static int generated_part(const struct inserting *in) {
     const struct kl_table *t = in->d->t;
     for (size_t i = 0; i < t->n_pk; i++) {
@@ -44,8 +45,9 @@ static int generated_part(const struct inserting *in) {
     return -1;
 }
 
-/* The row that has the key already; KL_E_NOT_FOUND, and 0. Ids can be given ahead of their generator, so that one which
- * is generated may be taken: the row gets the next that is free. */
+/* Finds an existing row with the current row's primary key. If there is none, returns KL_E_NOT_FOUND with *ret_seq 0. A
+ * generated id can collide with one that a client inserted explicitly; in that case, ids are generated until one is
+ * free. */
 static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     struct kl__dml *d = in->d;
     KL_TRY(kl__dml_key(d, in->vals, in->key));
@@ -67,8 +69,8 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
 
 /* ---- ON CONFLICT ---- */
 
-/* The row that ON CONFLICT is about; KL_E_NOT_FOUND when there is none. by_key: the one with the row's key, 0 for
- * none. */
+/* Finds the existing row that ON CONFLICT applies to, or returns KL_E_NOT_FOUND. by_key is the _seq of the row with the
+ * same primary key, or 0. */
 static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int64_t *ret_seq) {
     struct kl__dml *d = in->d;
     const struct kl_plan_conflict *c = in->plan->conflict;
@@ -86,6 +88,7 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
     return rc;
 }
 
+/* Executes ON CONFLICT DO UPDATE on the existing row old_seq. */
 static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     struct kl__dml *d = in->d;
     struct kl_row_view view;
@@ -111,7 +114,8 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     memcpy(in->vals, in->wide, (n + 1) * sizeof(*in->vals));
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
-    KL_TRY(kl_guard_check(d->cmd->bound->plan->guard, true, &ev, d->err)); /* before WHERE and SET see the row */
+    /* must pass before WHERE and SET see the row */
+    KL_TRY(kl_guard_check(d->cmd->bound->plan->guard, true, &ev, d->err));
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
@@ -124,7 +128,7 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
 
 /* ---- one row ---- */
 
-/* In a stream a row replaces the one with its key. That one has to pass the guard of INSERT too. */
+/* Checks the STREAM row that the new row would replace, if there is one. It must also pass the INSERT policy filter. */
 static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     struct kl__dml *d = in->d;
     struct kl__stream_row old;
@@ -144,6 +148,7 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     return rc;
 }
 
+/* Encodes the current row and adds it to in->stream. The rows are appended together when the statement ends. */
 static enum kl_rc insert_stream_row(struct inserting *in) {
     struct kl__dml *d = in->d;
     struct kl_slice key = KL_SLICE_NONE;
@@ -167,6 +172,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     return kl__dml_return(d, in->vals);
 }
 
+/* Inserts the current row into a stored table, or handles its conflict with an existing row. */
 static enum kl_rc insert_stored_row(struct inserting *in) {
     struct kl__dml *d = in->d;
     const struct kl_plan_conflict *c = in->plan->conflict;
@@ -198,7 +204,7 @@ static enum kl_rc insert_row(struct inserting *in, size_t r) {
     return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
 }
 
-/* ---- rows that are left out ---- */
+/* ---- skipping invalid rows ---- */
 
 void kl__refusals_clear(struct kl__refusals *f) {
     for (size_t i = 0; i < f->n; i++) {
@@ -208,13 +214,13 @@ void kl__refusals_clear(struct kl__refusals *f) {
     f->ended = false;
 }
 
-/* Whether it is the row's own fault. */
+/* Returns true if the statement allows skipping rows and the error was caused by the row itself. */
 static bool may_refuse(const struct inserting *in, enum kl_rc rc) {
     return in->d->cmd->refusals != NULL && (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT ||
                                                rc == KL_E_EXEC || rc == KL_E_TOO_LARGE);
 }
 
-/* False: it was one too many. */
+/* Records a skipped row with the current error message. Returns false if it exceeds the maximum. */
 static bool refuse_row(struct inserting *in, size_t row) {
     struct kl__refusals *f = in->d->cmd->refusals;
     KL_GROW(f->all, f->cap, f->n + 1);
@@ -225,12 +231,14 @@ static bool refuse_row(struct inserting *in, size_t row) {
     return !f->ended;
 }
 
-/* The row alone is undone when it cannot go in. */
+/* Inserts one input row. If the row is invalid and may be skipped, rolls back only that row. Returns KL_E_END if too
+ * many rows have been skipped. */
 static enum kl_rc try_given(struct inserting *in, const struct kl_val *given, size_t r) {
     struct kl__dml *d = in->d;
     size_t changes = d->w->n_changes, stream = in->n_stream;
     kl_batch_save_point(d->shard->batch);
-    size_t number = d->cmd->refusals != NULL ? 0 : r + 1; /* others know the row by another one */
+    /* 0 omits the row number from errors, because the caller numbers skipped rows differently */
+    size_t number = d->cmd->refusals != NULL ? 0 : r + 1;
     enum kl_rc rc = kl_sql_insert_given(d->cmd->bound, given, number, &d->ev, in->vals, d->err);
     rc = rc == KL_OK ? insert_row(in, r) : rc;
     if (!may_refuse(in, rc)) {
@@ -258,12 +266,13 @@ static enum kl_rc insert_values(struct inserting *in) {
     return KL_OK;
 }
 
+/* Inserts the input rows, stopping early if too many have been skipped. */
 static enum kl_rc insert_given(struct inserting *in) {
     struct kl__dml *d = in->d;
     struct kl__rows_pos pos = {0};
     const struct kl_val *given;
     if (d->cmd->refusals != NULL) {
-        kl__refusals_clear(d->cmd->refusals); /* of the same statement, when it runs again */
+        kl__refusals_clear(d->cmd->refusals); /* may hold rows from an earlier attempt of this statement */
     }
     for (size_t r = 0; (given = kl__rows_next(d->cmd->given, &pos)) != NULL; r++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);

@@ -1,4 +1,4 @@
-/* One INSERT, UPDATE or DELETE, start to end: is its plan still good, its policies, its foreign keys. */
+/* Runs one INSERT, UPDATE or DELETE: checks that its plan is still valid, and sets up its policies and foreign keys. */
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "sql/expr/node.h"
@@ -15,7 +15,7 @@ static size_t bytes_of_values(const struct kl_bound *b) {
     return bytes;
 }
 
-/* Columns of what RETURNING answers, before the first row. */
+/* Prepares the result of RETURNING and declares its columns. Call before the first row. */
 static enum kl_rc begin_returning(struct kl__write *x, struct kl_err *err) {
     const struct kl_plan_write *p = x->bound->plan->write;
     if (p->n_returning == 0) {
@@ -28,13 +28,15 @@ static enum kl_rc begin_returning(struct kl__write *x, struct kl_err *err) {
     return x->returning->sink.begin(&x->returning->sink, p->ret_cols, p->n_returning, err);
 }
 
-/* Indexes come and go without a new version of their table. */
+/* Returns true unless the plan's ON CONFLICT index has been dropped. Dropping an index does not change the table
+ * version. */
 static bool conflict_target_is_there(const struct kl_plan *plan, const struct kl_table *t) {
     const struct kl_plan_conflict *c = plan->kind == KL_PLAN_INSERT ? plan->insert->conflict : NULL;
     return c == NULL || c->index_id == 0 || kl_table_index(t, c->index_id) != NULL;
 }
 
-/* Subqueries of policies read through the batch, with the tables as the plan knows them. */
+/* Returns true if the tables that policy subqueries read still have the versions in the plan. The subqueries read
+ * through the batch using those definitions. */
 static bool subqueries_hold(const struct kl_plan *plan, const struct kl_cat *cat) {
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_table *had = plan->subqueries[i]->table, *now = kl_cat_table_by_id(cat, had->id);
@@ -49,8 +51,9 @@ static enum kl_rc write_rows(struct kl__dml *d) {
     return d->cmd->bound->plan->kind == KL_PLAN_INSERT ? kl__dml_insert(d) : kl__dml_update_delete(d);
 }
 
-/* Policies see the tables as they were before the statement. Its new rows are passed over by their _seq; those that it
- * replaces are gone from the batch, so a set over the same table is read before the first of several. */
+/* Writes the rows under the plan's policies, which must see the tables as they were before the statement. New rows are
+ * hidden by their _seq, but replaced rows disappear from the batch. Therefore, subqueries on the same table are
+ * evaluated in advance if the statement may update several rows. */
 static enum kl_rc write_guarded(struct kl__dml *d) {
     const struct kl_bound *b = d->cmd->bound;
     const struct kl_plan *p = b->plan;
@@ -92,7 +95,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(
             kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
     }
-    /* Rows of a STREAM table cannot be taken back, so they count first. Others count after their cascades. */
+    /* STREAM rows cannot be rolled back, so they are counted in advance. Other rows are counted after their
+     * cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;
     KL_TRY(t->type == KL_TABLE_STREAM ? kl__allowance_reserve(allowance, n_given, err) : KL_OK);
     KL_TRY(begin_returning(x, err));
@@ -117,7 +121,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .ids = w->engine->o.ids,
             .serials = &d.serials,
             .arena = &w->scratch,
-            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL, /* whose rows each have their own values */
+            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL, /* not for INSERT, where each row has its own values */
             .steps = &x->ctx->steps},
     };
     x->affected = x->unchanged = 0;

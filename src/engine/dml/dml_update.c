@@ -1,8 +1,10 @@
-/* UPDATE and DELETE: collect what is chosen, then write, so that no iterator sees its own writes.
+/* UPDATE and DELETE. The matching rows are collected first and written afterwards, so that no iterator sees the
+ * statement's own writes.
  *
- * What is chosen: rows that the native filter passes, reached by key, by index or by a scan; or rows whose _seq a query
- * delivered (UPDATE .. FROM, DELETE .. USING, conditions that only DuckDB evaluates). Such a query ran a moment ago at
- * a snapshot: a row that has a newer version by now ends the command with KL_E_CONFLICT, and the query runs again. */
+ * Rows are matched in one of two ways. The native filter tests rows found by primary key, index or scan. Alternatively,
+ * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions that only DuckDB can evaluate).
+ * That query ran earlier on a snapshot. If one of its rows has since been changed, the command fails with KL_E_CONFLICT
+ * and the query runs again. */
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
@@ -18,8 +20,8 @@
 struct match {
     struct match *next;
     int64_t seq;
-    struct kl_slice bytes;      /* of the old row, in the scratch arena; empty: it is deleted unseen */
-    const struct kl_val *given; /* new values from the query, or NULL */
+    struct kl_slice bytes;      /* the old row, in the scratch arena; empty if the row is deleted without being read */
+    const struct kl_val *given; /* the query's result row with the new values, or NULL */
 };
 struct matches {
     struct match *first, **end;
@@ -31,6 +33,7 @@ static enum kl_rc no_room(struct kl__dml *d) {
         d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit into memory; change fewer at a time");
 }
 
+/* Appends a row to the matches, copying its bytes to the scratch arena. */
 static enum kl_rc choose_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
     struct match *x = KL_ARENA_NEW(&d->w->scratch, struct match);
@@ -48,7 +51,8 @@ static enum kl_rc choose_row(
     return KL_OK;
 }
 
-/* Adds a row that comes from no scan to `m` if it passes the policies and, unless it was given, the filter. */
+/* Adds a row that was not found by a scan to `m` if it passes the policies. A row that is not from a query must also
+ * pass the filter. */
 static enum kl_rc consider_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
     struct kl_val *row = (struct kl_val *)d->ev.row;
@@ -67,8 +71,9 @@ static enum kl_rc consider_row(
     return hit ? choose_row(d, bytes, seq, given, m) : KL_OK;
 }
 
-/* ---- reaching rows ---- */
+/* ---- finding rows ---- */
 
+/* Adds the _seq of each source row that passes the filter to `m`. The row bytes are loaded later. */
 static enum kl_rc chosen_seqs(struct kl__dml *d, struct kl_source *src, struct kl_val *row, struct matches *m) {
     const struct kl_expr *filter = d->cmd->bound->plan->dml->filter;
     enum kl_rc rc = KL_OK;
@@ -87,7 +92,7 @@ static enum kl_rc chosen_seqs(struct kl__dml *d, struct kl_source *src, struct k
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Whether a live query or a topic wants to know of changes. */
+/* Returns true if a topic, standing query or live query needs the partition's changes. */
 static bool is_heard(const struct kl__dml *d) {
     const struct kl_engine_listener *l = &d->w->engine->o.listener;
     return kl_publisher_wants(d->w->publisher, d->t->id) ||
@@ -103,7 +108,8 @@ static bool deletes_unseen(const struct kl__dml *d) {
            !d->w->quota.is_tracked && !is_heard(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
-/* An archived row of which `row` has the key: it is not read. */
+/* Tests the filter on an archived row without reading it. `row` holds the primary key; its other columns are set to
+ * NULL. */
 static enum kl_rc consider_unseen(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
     bool hit;
     for (size_t i = 0; i < d->t->n_cols; i++) {
@@ -115,7 +121,7 @@ static enum kl_rc consider_unseen(struct kl__dml *d, int64_t seq, struct kl_val 
     return hit ? choose_row(d, KL_SLICE_NONE, seq, NULL, m) : KL_OK;
 }
 
-/* By primary key: the row is looked up once. */
+/* Collects the row selected by primary key, with a single lookup. */
 static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct matches *m) {
     struct kl_val key[KL_PK_COLS_MAX];
     struct kl_key k;
@@ -147,7 +153,7 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
     return consider_row(d, bytes, seq, NULL, m);
 }
 
-/* By index or by a scan, as the plan says; then the rows' bytes, which no iterator holds any more. */
+/* Collects rows through the plan's index or scan, and then loads their bytes after the scan has been closed. */
 static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct matches *m) {
     const struct kl_plan *p = d->cmd->bound->plan;
     struct kl_source *src;
@@ -196,7 +202,7 @@ static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {
     return KL_OK;
 }
 
-/* ---- rows that a query chose ---- */
+/* ---- rows selected by a query ---- */
 
 static int by_seq(const void *a, const void *b) {
     const struct kl_val *const *x = a, *const *y = b;
@@ -213,15 +219,18 @@ static enum kl_rc given_row(struct kl__dml *d, const struct kl_val *given, const
     struct kl_slice bytes;
     if (d->t->type == KL_TABLE_STREAM) {
         const struct kl__stream_row *r = bsearch(&given->i, stream, n_stream, sizeof(*stream), find_seq);
-        return r != NULL ? consider_row(d, r->bytes, r->seq, given, m) : KL_OK; /* expired meanwhile: gone either way */
+        /* a row that has expired in the meantime is skipped */
+        return r != NULL ? consider_row(d, r->bytes, r->seq, given, m) : KL_OK;
     }
     enum kl_rc rc = kl__dml_get_row(d, given->i, &bytes);
-    if (rc == KL_E_NOT_FOUND) { /* changed twice by one statement: once is enough */
+    if (rc == KL_E_NOT_FOUND) { /* a row that this statement has already changed is not changed again */
         return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
     }
     return rc == KL_OK ? consider_row(d, bytes, given->i, given, m) : rc;
 }
 
+/* Collects the rows that the query selected, in _seq order. If a row was selected more than once, only its first
+ * occurrence is used. */
 static enum kl_rc collect_given(struct kl__dml *d, struct matches *m) {
     const struct kl__rows *rows = d->cmd->given;
     const struct kl_val **list = KL_ARENA_ARRAY(&d->w->scratch, const struct kl_val *, rows->n + 1), *vals;
@@ -265,8 +274,8 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     return kl__dml_return(d, vals);
 }
 
-/* Encodes the tombstone in the writer's buffer `row` again, into `value`, with NULL in place of long values. Deleted
- * rows do not count towards a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
+/* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
+ * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
 static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
     struct kl_val *kept = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
     struct kl_row_head head;
@@ -302,7 +311,7 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
     return kl__index_row_removed(d, row, x->seq);
 }
 
-/* Into the writer's buffer `row`. */
+/* Encodes the tombstone of a matched row into w->row. If the old row was read, also decodes it into `row`. */
 static enum kl_rc make_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
     struct kl_row_view view;
     kl_buf_clear(&d->w->row);
@@ -341,7 +350,7 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
     return KL_OK;
 }
 
-/* Returns whether the statement deletes all rows of a STREAM partition, and nothing needs them one by one. */
+/* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
 static bool clears_stream(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->given != NULL || d->guarding != NULL ||
@@ -393,7 +402,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     }
     for (const struct match *x = in_stream ? m.first : NULL; x != NULL; x = x->next) {
         kl__stream_remove(
-            d->shard->streams, d->t->id, d->scope.user, x->seq); /* it does not come back after an error */
+            d->shard->streams, d->t->id, d->scope.user, x->seq); /* done last, because it cannot be rolled back */
     }
     return KL_OK;
 }

@@ -1,13 +1,13 @@
-/* How many bytes the files of a partition have, and those of each uploader there: sums that follow each record that
- * comes or goes, in the same commit. On the writer of their shard.
+/* Maintains the total size of the files in each partition, and of each uploader's files in it. The totals are updated
+ * in the same commit that adds or deletes a file record. Runs on the shard's writer.
  *
- * A file counts with its size from the moment when it is promised a place until its record goes, whether or not the
- * partition has the same content twice. Where the partition has no sum, after a restore for example, its uploaders have
- * none either, and the first who asks makes them all. */
+ * A file counts with its full size from its reservation until its record is deleted, even if it shares its content with
+ * another file. If a partition has no total, for example after a restore, its uploaders have none either. All of them
+ * are computed when one is first needed. */
 #include "engine/dml/dml.h"
 #include "engine/quota/quota.h"
 
-/* KL_E_NOT_FOUND, and 0. */
+/* Reads a total. If it does not exist, returns KL_E_NOT_FOUND and sets *ret to 0. */
 static enum kl_rc read_sum(struct kl__shard *s, const struct kl_key *k, uint64_t *ret, struct kl_err *err) {
     struct kl_buf value = {0};
     struct kl_reader r;
@@ -29,7 +29,7 @@ static uint64_t changed(uint64_t sum, uint64_t size, int sign) {
     return sign > 0 ? sum + size : sum - KL_MIN(sum, size);
 }
 
-/* His name goes with his last byte. */
+/* Updates an uploader's total. The entry, whose key contains the user name, is deleted when the total reaches 0. */
 static enum kl_rc count_uploaded(
     struct kl__shard *s, const struct kl_key *k, uint64_t size, int sign, struct kl_err *err) {
     uint64_t sum;
@@ -62,9 +62,10 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     return count_uploaded(s, &k, f->size, sign, err);
 }
 
-/* The batch is not written to while it is walked. */
+/* Computes the totals of a partition and its uploaders from the file records. They are written after the scan, because
+ * the batch must not change while it is being iterated. */
 static enum kl_rc make_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
-    struct kl_map uploaded = {0}; /* uploader -> his bytes */
+    struct kl_map uploaded = {0}; /* uploader -> total bytes */
     struct kl_key k;
     uint64_t all = 0;
     enum kl_rc rc = KL_OK;

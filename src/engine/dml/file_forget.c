@@ -1,5 +1,5 @@
-/* Files that go: their records, and whether their content goes with them. On the writer of their shard. Formats:
- * file/file.h. */
+/* Deletes file records, and marks their content as garbage unless it is shared. Runs on the shard's writer. See
+ * file/file.h for the formats. */
 #include "engine/dml/dml.h"
 #include "engine/history/files.h"
 #include "engine/scan/tiers.h"
@@ -15,7 +15,7 @@ static enum kl_rc read_record(struct kl__writer *w, struct kl__shard *s, const s
     return record.ptr != NULL ? kl_file_decode(record, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* Whether another file has its content at the same path. */
+/* Sets *ret to whether another file has the same content stored at the same path. */
 static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     const struct kl_file *f, bool *ret, struct kl_err *err) {
     struct kl_key k;
@@ -81,7 +81,7 @@ struct forget {
     struct kl__awaited awaited;
     const struct kl_scope *scope;
     uint32_t table;
-    struct kl_slice uploader; /* who is erased, or empty */
+    struct kl_slice uploader; /* the user being erased, or empty */
     size_t n;
     int64_t ids[FILES_AT_ONCE];
 };
@@ -116,6 +116,7 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
 
 /* ---- files of an erased user in a shared table ---- */
 
+/* Deletes the file if no row references it. Otherwise, clears its uploader if that is the erased user. */
 static enum kl_rc disown_file(
     const struct forget *x, struct kl__writer *w, struct kl__shard *s, int64_t id, struct kl_err *err) {
     struct kl_file f;
@@ -153,7 +154,8 @@ static enum kl_rc commit_disown(struct kl_engine *e, struct forget *x, struct kl
     return rc;
 }
 
-/* The files whose ids the keys with this prefix end with. records: those are records, of any uploader. */
+/* Disowns the files whose ids end the keys with this prefix. If `records` is true, the values are file records, and
+ * files of other uploaders are skipped. */
 static enum kl_rc disown_below(
     struct kl_engine *e, struct forget *x, const struct kl_key *prefix, bool records, struct kl_err *err) {
     struct kl_iter *it =

@@ -1,22 +1,24 @@
-/* FILE columns: what a row may name, and the entries that say so. On the writer of the rows' shard, in the batch of the
- * rows. Formats: file/file.h.
+/* Validates the values of FILE columns, and maintains the entries that record which rows use which files. Runs on the
+ * writer of the rows' shard, in the same batch as the rows. See file/file.h for the formats.
  *
- * A row names files of its own partition only. A reference that a client sends is replaced by what is known of the file
- * with that id, so that nobody gives a file another name or type than it has. Staff may write references to files that
- * are not here: who restores rows from elsewhere has the rows before the files. Such a reference leads nowhere.
+ * A row can reference only files in its own partition. A reference sent by a client is replaced with the stored
+ * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
+ * write dangling references, because rows restored from elsewhere arrive before their files.
  *
- * Whom policies bind names only files that he has uploaded, or that a row names which he sees. Others are not there. */
+ * A user who is subject to policies can reference only files that the user uploaded or that a visible row references.
+ * Other files appear not to exist. */
 #include "engine/dml/dml.h"
 #include "engine/scan/tiers.h"
 
 #define RECORD_BYTES ((size_t)64 << 10)
 
-/* The record of a file, in the scratch arena. KL_E_NOT_FOUND. */
+/* Reads a file's record into the scratch arena, or returns KL_E_NOT_FOUND. */
 static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) {
     struct kl_key k;
     kl_file_key(&k, &d->scope, d->t->id, id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
-    if (rc == KL_OK || rc == KL_E_NOT_FOUND) { /* a file that no row names yet may go at any time */
+    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+        /* add it to the read set, because an unreferenced file may be deleted at any time */
         KL_TRY(kl__writer_read(
             d->w, d->shard, KL_CF_IDX, kl_key_view(&k), rc == KL_OK ? kl_buf_view(&d->w->idx) : KL_SLICE_NONE, d->err));
     }
@@ -26,7 +28,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
                               : kl_fail(d->err, KL_E_TOO_LARGE, "the statement names more files than fit into memory");
 }
 
-/* ---- what a row may name ---- */
+/* ---- validating references ---- */
 
 static enum kl_rc refuse(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
     kl_fail(d->err, KL_E_CONSTRAINT,
@@ -37,7 +39,7 @@ static enum kl_rc refuse(struct kl__dml *d, const struct kl_column *c, bool is_r
     return KL_E_CONSTRAINT;
 }
 
-/* Of the rows that name the file, the first with an entry above *after, which is its entry then. KL_E_NOT_FOUND. */
+/* Advances *after to the file's next use entry. Returns KL_E_NOT_FOUND if there is none. */
 static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
     struct kl_key uses;
     kl_file_key_uses(&uses, &d->scope, d->t->id, id);
@@ -56,7 +58,7 @@ static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) 
     return found ? KL_OK : KL_E_NOT_FOUND;
 }
 
-/* KL_E_NOT_FOUND: he may not. */
+/* Returns KL_OK if the caller may reference the file, and KL_E_NOT_FOUND otherwise. */
 static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_row *sees) {
     struct kl_key use;
     bool seen = d->guarding == NULL || (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->cmd->ctx->session->user));
@@ -71,6 +73,7 @@ static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_
     return KL_OK;
 }
 
+/* Validates one file reference, and replaces it with the canonical reference built from the file's record. */
 static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__sees_row *sees) {
     struct kl_file f;
     int64_t id;
@@ -80,7 +83,8 @@ static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, st
     enum kl_rc rc = find_file(d, id, &f);
     rc = rc == KL_OK ? may_name(d, &f, sees) : rc;
     if (rc == KL_E_NOT_FOUND) {
-        /* A table that was replaced since a file came does not have it: that is no row from elsewhere. */
+        /* If the request uploaded files, a missing file means that the table was replaced since the upload. That is not
+         * a restored row, so it is rejected. */
         bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->brings_files;
         return may && d->guarding == NULL ? KL_OK : refuse(d, c, true);
     }
@@ -105,10 +109,10 @@ enum kl_rc kl__files_resolve(
     return KL_OK;
 }
 
-/* ---- entries ---- */
+/* ---- use entries ---- */
 
-/* Content that came while the same was on its way a second time is kept once: the later file takes the path of the
- * earlier, and its own object is garbage. */
+/* Deduplicates content that was uploaded twice concurrently. The later file takes over the path of the earlier one, and
+ * its own object is marked as garbage. Also adds the file's content entry. */
 static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     struct kl_file other;
     struct kl_key prefix, own;
@@ -133,7 +137,7 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* The first row that names it. */
+/* Completes a new file when the first row references it, so that the next startup does not delete it. */
 static enum kl_rc settle(struct kl__dml *d, struct kl_file *f) {
     struct kl_key k;
     struct kl_buf record;
@@ -175,7 +179,6 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
     return KL_OK;
 }
 
-/* vals: of the version that takes its place, or NULL. */
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals) {
     struct kl_key k;

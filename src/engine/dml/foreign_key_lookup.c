@@ -1,11 +1,11 @@
-/* From a child's values to its parent, and from a parent's to its children. Policies play no part in either.
+/* Looks up the parent of a child row and the children of a parent row. Policies do not apply to these lookups.
  *
- * Values are compared as the bytes of a key. Those of another type are cast first, and match nothing if the cast
- * changes them. */
+ * Values are compared in their key encoding. A value of another type is cast first, and matches nothing if the cast
+ * changes it. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/scan/tiers.h"
 
-/* ---- values as bytes ---- */
+/* ---- encoding values ---- */
 
 size_t kl__key_values(
     const struct kl_reference *r, const uint16_t *cols, const struct kl_val *row, struct kl_val *ret) {
@@ -17,7 +17,8 @@ size_t kl__key_values(
     return nulls;
 }
 
-/* The first columns of a table's primary key (index NULL) or index, and where their values are in the foreign key. */
+/* An access path that uses the first n columns of a table's index, or of its primary key if `index` is NULL. `order`
+ * maps each of those columns to its position in the foreign key. */
 struct path {
     const struct kl_table *table;
     const struct kl_index *index;
@@ -25,6 +26,8 @@ struct path {
     uint8_t order[KL_FOREIGN_KEY_COLS_MAX];
 };
 
+/* Builds the key prefix for the foreign key values on this access path. Returns false if no row can have these
+ * values. */
 static bool encode_path(const struct path *p, const struct kl_scope *scope, const struct kl_val *vals,
     struct kl_arena *arena, struct kl_key *ret) {
     const uint16_t *cols = p->index != NULL ? p->index->cols : p->table->pk;
@@ -88,7 +91,7 @@ enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struc
 
 /* ---- errors ---- */
 
-/* "Key (a, b)=(1, 2)", or "Key". */
+/* Appends "Key (a, b)=(1, 2)" to out, or just "Key" if vals is NULL. */
 static void describe_key(
     const struct kl_table *t, const uint16_t *cols, size_t n, const struct kl_val *vals, struct kl_buf *out) {
     struct kl_buf values = {0};
@@ -160,7 +163,8 @@ static bool begins_with_key(const struct kl_reference *r, const uint16_t *cols, 
     return found == p->n;
 }
 
-/* The child's primary key or an index that begins with the key's columns. */
+/* Finds a primary key or index of the child table that starts with the foreign key's columns. Returns false if there is
+ * none. */
 static bool choose_path(const struct kl_reference *r, struct path *ret) {
     *ret = (struct path){.table = r->child, .n = r->key->n_cols};
     if (begins_with_key(r, r->child->pk, r->child->n_pk, ret)) {
@@ -175,7 +179,8 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
     return false;
 }
 
-/* Each value has an iterator of its own while there are few: it passes over no deleted entries of other values. */
+/* The first few values each get their own iterator, which does not have to skip the deleted entries of other values.
+ * The remaining values share one. */
 #define FEW_VALUES 8
 
 static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
@@ -185,6 +190,7 @@ static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, str
     return kl_batch_iter(d->shard->batch, &o);
 }
 
+/* Visits the child rows whose primary key or index entries start with `prefix`. */
 static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c, const struct kl__key_value *value,
     struct kl_iter *it, struct kl_slice prefix) {
     for (kl_iter_seek(it, prefix); kl_iter_valid(it); kl_iter_next(it)) {
@@ -196,7 +202,8 @@ static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c,
             return kl_fail(d->err, KL_E_CORRUPT, "an index entry of table %s is damaged", c->reference->child->name);
         }
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
-        KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(place.len > 0 ? place : key))); /* both end with the _seq */
+        /* the value, or the key if the value is empty, ends with the _seq */
+        KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(place.len > 0 ? place : key)));
         if (c->one_each) {
             break;
         }
@@ -204,6 +211,7 @@ static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c,
     return kl_iter_status(it, d->err);
 }
 
+/* Visits the children of each value through a primary key or index. */
 static enum kl_rc each_by_path(struct kl__dml *d, const struct kl__children *c, const struct path *p) {
     struct kl_iter *all = NULL;
     struct kl_key prefix;
@@ -227,7 +235,7 @@ static enum kl_rc each_by_path(struct kl__dml *d, const struct kl__children *c, 
     return all != NULL ? kl_iter_end(all, rc, d->err) : rc;
 }
 
-/* The bytes of values in the types of the child's columns. False: no child can have them. */
+/* Encodes the values using the types of the child's columns. Returns false if no child can have them. */
 static bool encode_as_child(
     struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals, struct kl_buf *out) {
     kl_buf_clear(out);
@@ -243,6 +251,7 @@ static bool encode_as_child(
     return true;
 }
 
+/* Reads the scanned rows and visits those whose encoded key is in `wanted`, or all of them if c->all is set. */
 static enum kl_rc visit_rows(
     struct kl__dml *d, const struct kl__children *c, struct kl_source *rows, struct kl_map *wanted) {
     struct kl_val row[KL_FOREIGN_KEY_COLS_MAX + 1];
@@ -261,6 +270,7 @@ static enum kl_rc visit_rows(
     return KL_OK;
 }
 
+/* Visits the children of all values in a single scan of the child partition. */
 static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) {
     const struct kl_reference *r = c->reference;
     int16_t slots[KL_FOREIGN_KEY_COLS_MAX + 1];

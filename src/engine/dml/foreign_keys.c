@@ -1,7 +1,8 @@
-/* The foreign keys of one statement: what its rows leave to do, the actions, the checks. See foreign_keys.h.
+/* Foreign key processing for one statement: recording the affected values, running referential actions, and checking
+ * the keys. See foreign_keys.h.
  *
- * Actions write through the code of UPDATE and DELETE, so indexes, files, live queries and topics follow as always.
- * Their rows count as the statement's: on a writer it ends with KL_E_COSTLY when they are many. */
+ * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
+ * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "engine/dml/foreign_keys.h"
 
 #include <stdlib.h>
@@ -12,17 +13,18 @@ struct values {
     struct kl__key_value *first, *last;
 };
 
-/* A key that the statement has met. */
+/* The statement's state for one foreign key. */
 struct link {
     struct link *next;
     struct kl_reference r;
-    struct values lost;      /* by parents, since the last wave */
-    struct values restricts; /* lost ones that no child may have, whatever becomes of them later */
+    struct values lost; /* values removed from parents since the last round of actions */
+    /* removed values under RESTRICT, which no child may have even if a parent gets them back */
+    struct values restricts;
     struct values unchecked;
-    bool emptied; /* its child, by TRUNCATE .. CASCADE */
+    bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
 };
 
-/* The keys of a table that the statement writes to. */
+/* The foreign keys from and to a table that the statement writes. */
 struct table_links {
     struct table_links *next;
     const struct kl_table *table;
@@ -34,7 +36,7 @@ struct kl__keys {
     struct kl_arena arena;
     struct link *links, *last_link;
     struct table_links *tables;
-    size_t rows; /* looked at or written */
+    size_t rows; /* number of rows examined or written */
 };
 
 static enum kl_rc no_room(struct kl__dml *d) {
@@ -56,7 +58,7 @@ static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *v
     return copy;
 }
 
-/* Whether errors must not show values of the table. */
+/* Returns true if errors must not reveal the table's values to the caller. */
 static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
     const struct kl_session *s = d->cmd->ctx->session;
     return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) != KL_OK;
@@ -71,7 +73,7 @@ static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, c
     return is_hidden(d, v->of_child ? r->child : r->parent);
 }
 
-/* ---- the keys of a table ---- */
+/* ---- the foreign keys of a table ---- */
 
 static enum kl_rc find_link(
     struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
@@ -88,6 +90,7 @@ static enum kl_rc find_link(
     return KL_OK;
 }
 
+/* Returns the links for the foreign keys from and to a table, creating them on first use. */
 static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct table_links **ret) {
     struct kl__keys *k = d->keys;
     size_t n = 0;
@@ -113,14 +116,15 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
     return KL_OK;
 }
 
-/* ---- looking up ---- */
+/* ---- lookups ---- */
 
-/* Beside the writer: the commit has to look at what others write to the table. entry: of a parent that must stay. */
+/* Under optimistic execution, makes the commit validate concurrent writes to the table. entry identifies a parent that
+ * must still exist, or is NULL. */
 static enum kl_rc relate(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
     return d->w->kind == KL__PRIVATE ? d->w->relates(d->w, t, d->user, entry, d->err) : KL_OK;
 }
 
-/* KL_E_NOT_FOUND. */
+/* Returns KL_OK if a parent with these values exists, or KL_E_NOT_FOUND. */
 static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals) {
     struct kl__parent_entry entry;
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
@@ -136,7 +140,7 @@ static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
     return kl__each_child(d, &c);
 }
 
-/* ---- a row ---- */
+/* ---- recording written rows ---- */
 
 static bool key_changes(
     const struct kl_reference *r, const uint16_t *cols, const struct kl_val *a, const struct kl_val *b) {
@@ -172,6 +176,8 @@ static bool waits(const struct kl__dml *d, const struct kl_reference *r) {
     return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->w, r));
 }
 
+/* Looks up the parent of a written child row. If there is none yet, records the value to be checked when the statement
+ * ends. */
 static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     const struct kl__key_value value = {.vals = vals, .of_child = true};
@@ -183,7 +189,8 @@ static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct 
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (d->cmd->refusals != NULL && l->r.parent != l->r.child && !waits(d, &l->r)) { /* COPY names the line */
+    if (d->cmd->refusals != NULL && l->r.parent != l->r.child && !waits(d, &l->r)) {
+        /* fail now, so that COPY can report the line */
         return fail_broken(&l->r, &value, hides_value(d, &l->r, &value), d->err);
     }
     return note_value(d, l, value, &l->unchecked);
@@ -219,7 +226,7 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     return KL_OK;
 }
 
-/* ---- actions ---- */
+/* ---- referential actions ---- */
 
 static bool may_be_null(const struct kl_reference *r) {
     bool all = true;
@@ -229,7 +236,8 @@ static bool may_be_null(const struct kl_reference *r) {
     return all;
 }
 
-/* No key keeps a user from being erased: the reference goes if it can, else its row. */
+/* Returns the action for a value removed from a parent. A foreign key must never block an erasure, so unless the delete
+ * cascades anyway, the reference is set to NULL if possible, and the child row is deleted otherwise. */
 static enum kl_key_action action_of(
     const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
@@ -239,9 +247,9 @@ static enum kl_key_action action_of(
     return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
 }
 
-static const struct kl__key_value every_row; /* in place of values */
+static const struct kl__key_value every_row; /* sentinel value list that selects every child row */
 
-/* The child rows of one wave and key, and a statement that writes them. */
+/* The child rows affected by one foreign key in one round, and the synthetic statement that writes them. */
 struct acting {
     struct kl__dml *d;
     const struct kl_reference *r;
@@ -269,6 +277,7 @@ static enum kl_rc note_child(void *ctx, const struct kl__key_value *value, int64
     return KL_OK;
 }
 
+/* Binds the child table's CHECK constraints and the default expressions of the foreign key columns. */
 static enum kl_rc bind_expressions(struct acting *a) {
     const struct kl_table *t = a->r->child;
     struct kl_arena *arena = &a->d->keys->arena;
@@ -288,6 +297,8 @@ static enum kl_rc bind_expressions(struct acting *a) {
     return KL_OK;
 }
 
+/* Sets the foreign key columns in vals to the parent's new values, NULL or their defaults, depending on the action.
+ * Fails if that would change the primary key. */
 static enum kl_rc set_columns(
     struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
@@ -305,6 +316,7 @@ static enum kl_rc set_columns(
     return KL_OK;
 }
 
+/* Applies the referential action to one child row, by deleting or updating it. */
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
     size_t width = d->t->n_cols + 1;
@@ -327,13 +339,14 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     return key_changes(a->r, a->r->cols, row, vals) ? kl__dml_replace(d, bytes, &view, row, vals) : KL_OK;
 }
 
+/* Finds the child rows that have one of the values, and then applies the referential action to each. */
 static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
     struct acting a = {.d = d, .r = r, .end = &a.first};
     KL_TRY(each_child(
         d, (struct kl__children){
                .reference = r, .values = values, .all = values == &every_row, .visit = note_child, .ctx = &a}));
     if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
-        return KL_E_COSTLY; /* beside the writer it waits for the partition */
+        return KL_E_COSTLY; /* retry with optimistic execution, which can wait for the partition */
     }
     a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
     a.bound.plan = &a.plan;
@@ -369,14 +382,15 @@ static enum kl_rc act_on_lost(struct kl__dml *d, struct link *l) {
     for (struct kl__key_value *next; v != NULL; v = next) {
         enum kl_key_action action = action_of(d, &l->r, v);
         next = v->next;
-        /* A default may be the very value that was lost. */
+        /* The default may be the removed value itself, so that value must still be checked. */
         KL_TRY(action == KL_KEY_SET_DEFAULT ? note_value(d, l, *v, &l->unchecked) : KL_OK);
         append(action == KL_KEY_NO_ACTION ? &l->unchecked : action == KL_KEY_RESTRICT ? &l->restricts : &acted, v);
     }
     return write_children(d, &l->r, acted.first);
 }
 
-/* TRUNCATE .. CASCADE: every table that references an emptied one is emptied, by whoever may truncate that too. */
+/* Executes TRUNCATE ... CASCADE by emptying every table that references an emptied table. The caller must be allowed to
+ * truncate each of them. */
 static enum kl_rc empty_children(struct kl__dml *d) {
     const struct kl_session *s = d->cmd->ctx->session;
     struct table_links *t;
@@ -425,7 +439,8 @@ struct checking {
     bool may_wait;
 };
 
-/* Only a workspace can keep a check for later. */
+/* Defers the check of a value until the commit. Returns KL_E_COSTLY on a writer thread, because only an optimistic
+ * transaction can store deferred checks. */
 static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     struct kl__writer *w = d->w;
     KL_TRY(w->kind == KL__PRIVATE ? KL_OK : KL_E_COSTLY);
@@ -459,7 +474,8 @@ static enum kl_rc find_orphans(
                .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
 }
 
-/* A value that a child has just got can wait without a search for that child. */
+/* Checks the values recorded for one foreign key. A value that was just written to a child can be deferred without
+ * searching for that child. */
 static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     struct values missing = {0};
     bool may_wait = waits(d, &l->r);
@@ -473,7 +489,8 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
         } else if (v->of_child && may_wait) {
             KL_TRY(defer_check(d, &l->r, v));
         } else if (v->of_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
-                   d->cmd->bound->plan->insert->conflict == NULL) { /* it has removed no row */
+                   d->cmd->bound->plan->insert->conflict == NULL) {
+            /* a plain INSERT removes no rows, so the child still exists */
             return fail_broken(&l->r, v, hides_value(d, &l->r, v), d->err);
         } else {
             append(&missing, v);
@@ -482,7 +499,7 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     return find_orphans(d, &l->r, &missing, may_wait);
 }
 
-/* ---- a statement ---- */
+/* ---- statements ---- */
 
 static void begin_keys(struct kl__dml *d) {
     d->keys = kl_xcalloc(1, sizeof(*d->keys));
@@ -510,13 +527,14 @@ enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc) {
     return rc;
 }
 
-/* ---- a transaction ---- */
+/* ---- transactions ---- */
 
 static bool same_scope(const struct kl__deferred_check *a, const struct kl__deferred_check *b) {
     return a->hidden == b->hidden && kl_slice_eq(a->user, b->user) && a->is_shared == b->is_shared;
 }
 
-/* A check whose key has been dropped since is void. */
+/* Queues a deferred check to be run. Ignores it if its foreign key has been dropped, or if the key is still deferred
+ * and `all` is false. */
 static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
     struct kl_table *child = kl_cat_table_by_id(d->w->cat, c->child);
     const struct kl_foreign_key *key = child != NULL ? kl_table_foreign_key(child, kl_slice_str(c->key)) : NULL;
@@ -533,7 +551,7 @@ static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_che
     }
     struct values one = {0};
     KL_TRY(note_value(d, l, c->value, &one));
-    one.first->next = l->unchecked.first; /* the oldest first */
+    one.first->next = l->unchecked.first; /* prepend, so that the oldest value is checked first */
     l->unchecked.first = one.first;
     return KL_OK;
 }

@@ -1,8 +1,9 @@
-/* Entries of secondary indexes, and of files (file_uses.c), on the writer of the rows' shard. Formats: store.h.
+/* Maintains the entries of secondary indexes, and those of files through file_uses.c. Runs on the writer of the rows'
+ * shard. See store.h for the formats.
  *
- * Writers keep up every index of a table, also one that is being built: its builder adds what was there before
- * (index_build.c) and may meet entries that a writer has put already, which are the same. An entry of a row whose
- * columns do not change still changes with the row, since it names its _seq. */
+ * Writers maintain all indexes of a table, including one that is being built. The builder (index_build.c) adds entries
+ * for the existing rows, and may find identical entries that a writer has already added. An entry contains the row's
+ * _seq, so every update rewrites it, even if the indexed columns are unchanged. */
 #include "engine/dml/dml.h"
 
 #define SEQ_BYTES 8
@@ -45,7 +46,8 @@ enum kl_rc kl__index_owner(
 enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
-    if (d->guarding != NULL || d->hides_values) { /* an UPDATE may reach rows whose values its caller must not read */
+    if (d->guarding != NULL || d->hides_values) {
+        /* an UPDATE may affect rows whose values the caller is not allowed to read */
         return kl_fail(d->err, KL_E_CONSTRAINT, "duplicate key value violates unique constraint \"%s\"", constraint);
     }
     kl_buf_init(&names, 4096);
@@ -71,8 +73,8 @@ enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const st
     return sole ? kl__index_owner(d->shard->batch, &k, &d->w->value, ret_seq, d->err) : KL_E_NOT_FOUND;
 }
 
-/* The row that a sole entry names. While the index is being built, entries of old rows come between a transaction's
- * snapshot and its commit. */
+/* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
+ * read set, because the builder may add it between the transaction's snapshot and its commit. */
 static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
     enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->w->value, ret_owner, d->err);
     if (ix->state == KL_INDEX_BUILDING && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
@@ -82,15 +84,15 @@ static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const
     return rc;
 }
 
-/* A unique index that is being built may name another row with the same values, of which the builder has yet to meet
- * one: that entry stays. */
+/* Deletes a row's index entry. In a unique index that is being built, the entry may point to another row with the same
+ * values, if the builder has not yet seen both rows. Such an entry is kept. */
 static enum kl_rc drop_entry(
     struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, bool sole, int64_t seq) {
     int64_t owner;
     if (sole && ix->state == KL_INDEX_BUILDING) {
         enum kl_rc rc = find_owner(d, ix, k, &owner);
-        if (rc != KL_E_NOT_FOUND &&
-            (rc != KL_OK || owner != seq)) { /* its builder may still put one before the commit */
+        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
+            /* delete even a missing entry, which the builder may add before the commit */
             return rc;
         }
     }
@@ -98,7 +100,8 @@ static enum kl_rc drop_entry(
     return KL_OK;
 }
 
-/* The entry of a row in one index; old_vals NULL: a new row. */
+/* Writes a row's entry in one index, replacing the entry of its old version and checking uniqueness. old_vals is NULL
+ * for a new row. */
 static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *old_vals,
     int64_t old_seq, const struct kl_val *vals, int64_t seq) {
     struct kl_key was, is;
@@ -122,7 +125,7 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     return KL_OK;
 }
 
-/* Search indexes learn of rows later (engine/index/). */
+/* Returns true if writers maintain the index. Search indexes are updated later instead (engine/index/). */
 static bool has_entries(const struct kl_index *ix) { return ix->method == KL_INDEX_BTREE; }
 
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {

@@ -1,8 +1,8 @@
-/* When a statement has had the writer long enough. */
+/* Limits the work that a statement may do on a writer thread. */
 #include "engine/dml/length.h"
 
 #define CHECK_EVERY 256
-/* Written or looked at: more keep others waiting for tens of milliseconds. */
+/* Limits on the rows written or examined. Beyond them, other commands would wait for tens of milliseconds. */
 #define LONG_ROWS 2000
 #define LONG_BYTES ((size_t)2 << 20)
 /* Evaluating this many bytes of a plan for one row counts as copying one byte. */

@@ -1,10 +1,11 @@
-/* When a statement has had the writer long enough. */
+/* Limits the work that a statement may do on a writer thread. */
 #ifndef KL_ENGINE_DML_LENGTH_H
 #define KL_ENGINE_DML_LENGTH_H
 
 #include "engine/dml/dml.h"
 
-/* KL_E_COSTLY: others wait for this writer, and the statement is one to run beside it. */
+/* Returns KL_E_COSTLY if this many rows or bytes would block the writer thread for too long, so that the statement must
+ * use optimistic execution instead. STREAM tables have no such limit. */
 enum kl_rc kl__dml_check_length(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes);
 
 #endif

@@ -1,20 +1,20 @@
-/* The greatest primary key of partitions that are being filled.
+/* Caches the greatest primary key (the max key) of partitions that receive bulk inserts.
  *
- * An INSERT looks up each key before it writes it. Bulk rows mostly come in the order of their keys, and a key above
- * the partition's max key needs no look-up. The max key is read once, as the last key of the partition, and rises with
- * every key that is put. It does not fall when keys are deleted, commands rolled back or commits fail: too high is
- * safe.
+ * An INSERT looks up each key before writing it. Bulk rows usually arrive in key order, and a key above the partition's
+ * max key needs no lookup. The max key is read once from the end of the partition, and raised with each key written. It
+ * is not lowered after deletions, rollbacks or failed commits, because a value that is too high is safe.
  *
- * Each shard has a few, the last used in front, and none before the first long INSERT. The shard's writer owns them. */
+ * Each shard caches a few partitions, most recently used first. The cache is created by the first large INSERT, and is
+ * owned by the shard's writer. */
 #include "engine/dml/dml.h"
 
 #include <stdlib.h>
 
 #define SLOTS 4
-#define KEY_BYTES 120 /* a partition whose keys are longer does without */
+#define KEY_BYTES 120 /* longer keys are not cached */
 
 struct kl__max_key {
-    uint8_t len; /* 0: free */
+    uint8_t len; /* length of the key, or 0 if the slot is free */
     uint8_t partition_len;
     char key[KEY_BYTES];
 };
@@ -62,7 +62,7 @@ struct kl__max_key *kl__max_key_learn(const struct kl__writer *w, struct kl__sha
     kl_iter_seek_last(it);
     set_key(c, kl_iter_valid(it) ? kl_iter_key(it) : partition);
     if (kl_iter_status(it, &err) != KL_OK) {
-        c->len = 0; /* the look-ups for each key meet the error, if it is one */
+        c->len = 0; /* fall back to per-key lookups, which will report any real error */
     }
     kl_iter_free(it);
     return c->len > 0 ? c : NULL;

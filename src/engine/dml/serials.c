@@ -1,4 +1,4 @@
-/* The counters of SERIAL and identity columns during a write (shard/sequence.h). */
+/* Uses the counters of SERIAL and identity columns during a write (shard/sequence.h). */
 #include "engine/dml/dml.h"
 #include "engine/shard/sequence.h"
 
@@ -23,7 +23,8 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
     return KL_OK;
 }
 
-/* TRUNCATE .. RESTART IDENTITY. Only a transaction's own batch can take that back. */
+/* Restarts the table's counters for TRUNCATE ... RESTART IDENTITY. Returns KL_E_COSTLY on a writer thread, because only
+ * a transaction's private batch can roll back a restart. */
 static enum kl_rc restart_counters(struct kl__dml *d) {
     for (const struct kl_column *c = d->t->cols; c < d->t->cols + d->t->n_cols; c++) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
