@@ -1,5 +1,5 @@
-/* Durable streams in `--check`: every stream can be read to its tail, sources know how many forks they have, and a
- * user's usage is the sum over the streams. */
+/* Consistency check of durable streams for `--check`. It verifies that every stream can be read to its tail, that the
+ * fork counts of the sources are correct, and that each user's usage record equals the sum over the user's streams. */
 #include "engine/durable/internal.h"
 #include "engine/scan/tiers.h"
 
@@ -24,7 +24,7 @@ static enum kl_rc skip_append(void *ctx, struct kl_slice bytes, struct kl_err *e
     return KL_OK;
 }
 
-/* A fork's inherited appends are checked with its source. */
+/* Checks one stream and adds it to the totals. The appends that a fork inherits are checked as part of its source. */
 static enum kl_rc check_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct check *c = ctx;
     struct kl_durable_stream source;
@@ -45,6 +45,7 @@ static enum kl_rc check_stream(void *ctx, const char *path, const struct kl_dura
     return rc;
 }
 
+/* Checks all streams of one user, and compares the totals with the usage record and the recorded fork counts. */
 static enum kl_rc check_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct check *c = ctx;
     struct kl__durable_usage usage;

@@ -1,13 +1,14 @@
-/* Checks each append to a stream below into/ against its column. An append cannot be taken back, so content that the
- * column would reject would prevent the stream from ever being closed.
+/* Checks each append to a stream under into/ against its target column. An append cannot be undone, so content that the
+ * column rejects would prevent the stream from ever being closed.
  *
- * The content is never read again: each append is checked as the continuation of progress.context. The context is
- * an unfinished UTF-8 character for TEXT, the whole content for an enum, and a shortened prefix for JSON.
+ * The existing content is never read again. Instead, each append is checked as a continuation of progress.context,
+ * which is an incomplete UTF-8 character for TEXT, the whole content for an enum, and a shortened prefix for JSON.
  *
- * Without a usable progress, only zero bytes are rejected and the rest is left to the close. That happens if an older
- * server has written the stream, the column has changed its type, or the JSON is nested too deeply for the context.
+ * If the stream has no usable progress state, only zero bytes are rejected, and the other checks happen when the stream
+ * is closed. This is the case if an older server version has written the stream, the column's type has changed, or the
+ * JSON is nested too deeply for the context.
  *
- * On the writer. */
+ * Runs on the writer thread. */
 #include "base/json.h"
 #include "base/text.h"
 #include "engine/durable/internal.h"

@@ -1,10 +1,11 @@
-/* How long a durable stream lives, and how it goes.
+/* Expiration and removal of durable streams.
  *
- * A time to live begins anew with every read and write. A commit for each read would cost too much, so a read is
- * recorded only when the last use is a sixteenth of that time ago, and the stream lives a sixteenth longer: it never
- * ends early.
+ * Every read and write restarts a stream's time to live (TTL). A commit for each read would be too expensive, so a read
+ * is recorded only if the last recorded use is more than 1/16 of the TTL ago, or more than an hour if that is less. The
+ * stream's lifetime is extended by the same amount, so it never expires early.
  *
- * An expired stream is missing for clients at once. Its records go when its path is used again, or with the sweep. */
+ * An expired stream immediately becomes invisible to clients. Its records are deleted when its path is reused, or by
+ * the sweep. */
 #include "engine/durable/internal.h"
 #include "engine/scan/tiers.h"
 #include "engine/scan/user_records.h"
@@ -13,7 +14,7 @@
 #include <stdlib.h>
 
 #define SLACK_MAX_US (3600 * KL_US_PER_SEC)
-#define SWEEP_AT_ONCE 16 /* streams in one command: others wait for the writer */
+#define SWEEP_AT_ONCE 16 /* maximum number of streams removed per command, to avoid blocking the writer thread */
 
 static int64_t slack_us(const struct kl_durable_stream *s) {
     return KL_MIN(s->ttl_s * KL_US_PER_SEC / 16, SLACK_MAX_US);
@@ -66,7 +67,7 @@ enum kl_rc kl__durable_remove(
     return KL_OK;
 }
 
-/* ---- reads ---- */
+/* ---- recording reads ---- */
 
 struct use {
     struct kl__cmd cmd;
@@ -93,7 +94,8 @@ static enum kl_rc apply_use(struct kl__cmd *c, struct kl__writer *w, struct kl__
 
 static void free_use(struct kl_task *t) { free(KL_CONTAINER_OF(t, struct use, cmd.task)); }
 
-/* A full mailbox loses it, and the next read tries again. */
+/* Posts a command that records the use of a stream. If the writer's mailbox is full, the command is dropped and the
+ * next read tries again. */
 static void post_use(struct kl_engine *e, struct kl_slice user, struct kl_slice path) {
     struct use *u = kl_xcalloc(1, sizeof(*u));
     snprintf(u->user, sizeof(u->user), "%.*s", KL_FMT(user));
@@ -145,7 +147,8 @@ struct sweep {
     size_t n;
 };
 
-/* Looks again: a stream may have been used or made anew. */
+/* Removes the collected streams on the writer thread. Each is checked again, because it may have been used or recreated
+ * since the scan. */
 static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct sweep *x = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
     struct kl__durable_scope in = x->in;
@@ -168,7 +171,7 @@ static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
     return rc;
 }
 
-/* A source goes with its last fork. */
+/* Collects a stream for removal if it has ended and has no forks. A source is removed together with its last fork. */
 static enum kl_rc note_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct sweep *x = ctx;
     if (s->forks == 0 && kl__durable_is_over(s, kl_clock_wall_us())) {
@@ -180,7 +183,7 @@ static enum kl_rc note_expired(void *ctx, const char *path, const struct kl_dura
 static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *x = ctx;
     x->in.scope = *scope;
-    x->n = 0; /* a damaged scope may have left some */
+    x->n = 0; /* discard paths left over from a previous scope that was corrupt */
     KL_TRY(kl__durable_each(&x->in, note_expired, x, err));
     return x->n > 0 ? commit_expired(x, err) : KL_OK;
 }

@@ -1,5 +1,5 @@
-/* Reading a durable stream: a page of whole appends, at one snapshot. On a loop when little is left to the tail, which
- * is so for a reader that keeps up; else in the query pool. */
+/* Reads a durable stream, one page of whole appends at a time, from a single snapshot. A read runs on the event loop if
+ * it starts close to the tail, as is the case for a reader that keeps up, and in the query pool otherwise. */
 #include "engine/durable/internal.h"
 
 #define LOOP_BYTES (32u << 10)
@@ -15,14 +15,16 @@ void kl__durable_join(struct kl_buf *out, struct kl_slice append, bool is_json, 
     kl_buf_slice(out, is_json ? without_brackets(append) : append);
 }
 
-/* ---- a page ---- */
+/* ---- reading a page ---- */
 
 struct page {
     struct kl_durable_read *read;
     struct kl_buf *out;
     bool is_json, whole_characters;
-    struct kl_durable_offset at; /* behind all that is in `out`; read->next is behind its last whole character */
-    size_t begin, whole;         /* in `out`: where the page begins, and where read->next is */
+    /* offset after everything in `out`; read->next is the offset after the last append that ends with a complete
+     * character */
+    struct kl_durable_offset at;
+    size_t begin, whole; /* positions in `out` of the start of the page and of read->next */
 };
 
 size_t kl__durable_missing_bytes(struct kl_slice text) {
@@ -36,6 +38,8 @@ size_t kl__durable_missing_bytes(struct kl_slice text) {
     return 0;
 }
 
+/* Adds one append to the page, and advances read->next unless the text ends inside a character. Returns KL_E_END once
+ * the page is full. */
 static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct page *p = ctx;
     struct kl_durable_read *x = p->read;
@@ -48,7 +52,8 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     uint64_t max_appends = x->page_appends > 0 ? KL_MIN(x->page_appends, (uint64_t)PAGE_APPENDS) : PAGE_APPENDS;
     bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= max_appends;
     bool last = x->stream.closed && p->at.appends == x->stream.tail.appends;
-    bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes; /* it is no UTF-8, it seems */
+    /* a whole page has no character boundary, so the content is probably not UTF-8 */
+    bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes;
     if (!p->whole_characters || last || kl__durable_missing_bytes(text) == 0 || stuck) {
         x->next = p->at;
         p->whole = p->out->len;
@@ -56,6 +61,7 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     return full && p->whole > p->begin ? KL_E_END : KL_OK;
 }
 
+/* Implements kl_durable_read for the snapshot in `in`. */
 static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durable_read *x, bool may_wait,
     struct kl_buf *out, struct kl_err *err) {
     const struct kl_durable_stream *s = &x->stream;
@@ -92,7 +98,7 @@ enum kl_rc kl_durable_read(
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- reading the whole content ---- */
 
 struct content {
     kl__visit_append *take;

@@ -1,18 +1,19 @@
-/* Readers that wait at the tail of a stream, and how many each user has.
+/* Tracks the readers that wait at the tail of a stream, and the number of live readers per user.
  *
- * Waiters are found by a hash of their stream's key: one that is woken for another stream reads nothing and waits
- * again. A commit between a reader's look and its wait must not be missed. So every wake-up raises a stamp, which the
- * reader takes before it looks, and compares under the lock. */
+ * Waiters are indexed by a hash of their stream's key. After a hash collision, a reader that is woken for another
+ * stream reads nothing and waits again. A commit between a reader's read and its wait must not be missed, so every
+ * wake-up increments a counter (the stamp). The reader takes the stamp before reading, and compares it under the lock
+ * before waiting. */
 #include "engine/durable/internal.h"
 
 #include <stdlib.h>
 
-#define STAMPS 4096 /* streams share them */
+#define STAMPS 4096 /* number of wake-up counters; streams share them by hash */
 
 struct kl__durable {
     pthread_mutex_t lock;
-    struct kl_map waiters; /* hash -> the first waiter; guarded by lock */
-    struct kl_map readers; /* user -> how many; guarded by lock */
+    struct kl_map waiters; /* maps a stream's hash to its first waiter; protected by lock */
+    struct kl_map readers; /* maps a user to the number of live readers; protected by lock */
     _Atomic uint64_t stamps[STAMPS];
 };
 
@@ -33,7 +34,7 @@ void kl__durable_free(struct kl__durable *d) {
 
 const struct kl_durable_options *kl_durable_options(const struct kl_engine *e) { return &e->o.durable; }
 
-/* ---- how many ---- */
+/* ---- reader limit ---- */
 
 bool kl_durable_enter(struct kl_engine *e, struct kl_slice user) {
     struct kl__durable *d = e->durable;

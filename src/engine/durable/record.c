@@ -1,21 +1,21 @@
-/* The records of durable streams. They lie in the dead family, behind scope | KL_STREAMS_ID u32:
+/* Records of durable streams. They are stored in KL_CF_DEAD under the prefix scope | KL_STREAMS_ID u32:
  *
- *   'h' path                          -> a stream, see below
- *   'd' id u64 | 'a' number u64       -> varint bytes before it | an append; of a JSON stream an array of messages
- *   'd' id u64 | 'p' Producer-Id      -> varint epoch | varint next number
- *   'u'                               -> varint streams | varint bytes: what the user has, for the limits
+ *   'h' path                          -> stream record, see below
+ *   'd' id u64 | 'a' number u64       -> varint bytes before the append | data (for JSON, an array of messages)
+ *   'd' id u64 | 'p' Producer-Id      -> varint epoch | varint next sequence number
+ *   'u'                               -> varint streams | varint bytes: the user's usage, for enforcing limits
  *
- * A stream, version 1; `s` is a LEB128 length and bytes:
+ * Stream record, version 1, where `s` is a LEB128 length followed by that many bytes:
  *
- *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 TTL given | u64 le: id, created, used, TTL, expires
+ *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 explicit TTL | u64 le: id, created, used, TTL, expires
  *   varint: tail (two), base (two), sub-offset, depth, forks, producers, cost
  *   s: content type, source, last Stream-Seq, token
- *   optional, the progress of a stream below into/: varint type | varint characters | s context
+ *   optional, the progress of a stream under into/: varint type | varint characters | s context
  *
- * Older servers ignore the progress, and drop it when they write the record.
+ * Older server versions ignore the progress fields, and drop them when they write the record.
  *
- * A fork has no copy of what it inherits. Its own appends go on with the source's numbers, so an offset means the same
- * in both. The source keeps its path until the last fork has gone. */
+ * A fork does not copy the appends that it inherits. Its own appends continue the source's numbering, so an offset has
+ * the same meaning in both streams. The source keeps its path until its last fork has been removed. */
 #include "engine/durable/internal.h"
 #include "store/key.h"
 #include "engine/scan/user_records.h"
@@ -24,8 +24,10 @@
 
 #define VERSION 1
 #define DIGITS 16
-#define RECORD_MAX 1200   /* a stream has a source or a progress, never both */
-#define ERASED_BY_KEY 256 /* records of a stream; more go as a range, which costs every later read a little */
+#define RECORD_MAX 1200 /* large enough because a stream has a source or progress fields, but never both */
+/* a stream with up to this many records is deleted key by key; a larger one uses a range deletion, which slightly slows
+ * all later reads */
+#define ERASED_BY_KEY 256
 
 enum { CLOSED = 1, DELETED = 2, TTL_GIVEN = 4 };
 
@@ -80,7 +82,7 @@ static void data_key(const struct kl_scope *scope, uint64_t stream, const char *
     kl_key_append(ret, kl_slice_str(kind));
 }
 
-/* ---- a stream ---- */
+/* ---- encoding of stream records ---- */
 
 void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
     const int64_t fixed[] = {(int64_t)s->id, s->created_us, s->used_us, s->ttl_s, s->expires_us};
@@ -270,7 +272,7 @@ enum kl_rc kl__durable_put_append(
     return failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
-/* ---- many records ---- */
+/* ---- operations on multiple records ---- */
 
 static struct kl_iter *iterate(const struct kl__durable_scope *in, const struct kl_key *prefix) {
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = in->snap};
@@ -279,7 +281,7 @@ static struct kl_iter *iterate(const struct kl__durable_scope *in, const struct 
 
 /* Deletes each key with the prefix. */
 static enum kl_rc delete_keys(const struct kl__durable_scope *in, const struct kl_key *prefix, struct kl_err *err) {
-    struct kl_buf keys = {0}; /* a batch takes no write while it is iterated */
+    struct kl_buf keys = {0}; /* the keys are collected first, because a batch cannot be modified during iteration */
     struct kl_reader r;
     struct kl_iter *it = iterate(in, prefix);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -319,7 +321,8 @@ enum kl_rc kl__durable_erase_all(const struct kl__durable_scope *in, struct kl_e
     kl_key_pk(&to, &in->scope, KL_STREAMS_ID, KL_S("e"));
     kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
     kl__durable_stream_key(&in->scope, KL_SLICE_NONE, &from);
-    return delete_keys(in, &from, err); /* one by one: later commands of the batch would not see a range */
+    /* deleted key by key, because later commands in the batch would not see a range deletion */
+    return delete_keys(in, &from, err);
 }
 
 enum kl_rc kl__durable_restore(
@@ -363,7 +366,8 @@ enum kl_rc kl__durable_each(
     return kl_iter_end(it, rc == KL_E_END ? KL_OK : rc, err);
 }
 
-/* The stream or source that stores this append, and the number at which its part of s ends. */
+/* Finds the stream that stores append number `append` of `s`, which is `s` itself or one of its sources. Sets *ret_id
+ * to its ID, and *ret_end to the append number at which its part of `s` ends. */
 static enum kl_rc find_owner(const struct kl__durable_scope *in, const struct kl_durable_stream *s, uint64_t append,
     uint64_t *ret_id, uint64_t *ret_end, struct kl_err *err) {
     struct kl_durable_stream owner = *s;

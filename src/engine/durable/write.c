@@ -1,7 +1,7 @@
-/* Creating, appending to, closing and deleting a durable stream: one command on the writer of its user's shard. An
- * append, the producer's number, the stream's record and the user's usage are in one commit.
+/* Creates, appends to, closes and deletes durable streams. Each write is one command on the writer thread of the user's
+ * shard, and commits the append, the producer's sequence number, the stream's record and the user's usage atomically.
  *
- * A refusal is KL_E_DECLINED, so the command's save point takes back whatever it has put until then. */
+ * A rejected write returns KL_E_DECLINED, so the command's savepoint rolls back everything that it has written. */
 #include "auth/agent.h"
 #include "base/format.h"
 #include "base/json.h"
@@ -10,15 +10,16 @@
 
 #include <stdio.h>
 
-#define APPEND_COST 32               /* bytes that an append counts for beside its own: key and position */
-#define STREAM_COST 256              /* the same for a stream's record */
-#define PRODUCERS_MAX 10000          /* of a stream */
-#define PART_MAX ((size_t)256 << 10) /* that a fork takes of an append: the writer looks for it, and copies it */
-#define LINGER_S 3600                /* of a stream that has become a row, for late readers */
+#define APPEND_COST 32      /* overhead in bytes charged per append, for its key and position */
+#define STREAM_COST 256     /* overhead in bytes charged for a stream's record */
+#define PRODUCERS_MAX 10000 /* maximum number of producers per stream */
+/* maximum number of bytes that a fork can take from one append, because the writer thread has to scan and copy them */
+#define PART_MAX ((size_t)256 << 10)
+#define LINGER_S 3600 /* time to live of a stream that has become a row, so that late readers can still finish */
 
 struct writing {
     struct kl_durable_write *x;
-    struct kl_durable_stream *s; /* x->stream */
+    struct kl_durable_stream *s; /* points to x->stream */
     struct kl__durable_scope in;
     const struct kl_durable_options *limits;
     const struct kl_durable_stream *in_row;
@@ -46,9 +47,9 @@ static bool is_same_type(const char *a, const char *b) {
     return kl_slice_ieq(kl_slice(a, strcspn(a, "; \t")), kl_slice(b, strcspn(b, "; \t")));
 }
 
-/* ---- what creating and appending share ---- */
+/* ---- helpers for creating and appending ---- */
 
-/* Stores an append if it is within the size limit and, below into/, valid for the column. */
+/* Stores an append if it is within the size limit and, for a stream under into/, valid for the column. */
 static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
     bool into = kl_durable_is_into(w->x->path);
     uint64_t of_row = w->in.engine->o.max_param_bytes, most = w->limits->max_stream_bytes;
@@ -82,7 +83,8 @@ static enum kl_rc add_body(struct writing *w) {
     return x->messages.len > 0 ? add_append(w, x->messages) : KL_OK;
 }
 
-/* Closes it if that is asked for, and stores its record. paid: its cost before this write; 0: it is new. */
+/* Checks the user's limits, closes the stream if requested, and writes the stream's record and the user's usage.
+ * `old_cost` is the stream's cost before this write, or 0 for a new stream. */
 static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
     struct kl_durable_stream *s = w->s;
     struct kl__durable_usage usage;
@@ -93,7 +95,8 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
         return REFUSE(w, QUOTA, "A user may have %u streams (durable_streams.max_user_streams): delete some",
             w->limits->max_user_streams);
     }
-    if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) { /* closing always works */
+    if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) {
+        /* closing a stream is allowed even over the limit */
         return REFUSE(w, QUOTA, "A user's streams may have %llu bytes (durable_streams.max_user_bytes): delete some",
             (unsigned long long)w->limits->max_user_bytes);
     }
@@ -126,9 +129,11 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
 
 struct first_append {
     struct writing *writing;
-    struct kl_slice part; /* of it, up to the sub-offset; empty: it is shorter */
+    struct kl_slice part; /* the append's prefix up to the sub-offset, or empty if the append is shorter than that */
 };
 
+/* Copies the first x->sub_offset bytes or JSON messages of an append into f->part. Returns KL_E_END, because only one
+ * append is needed. */
 static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct first_append *f = ctx;
     const struct writing *w = f->writing;
@@ -153,6 +158,8 @@ static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err
     return KL_E_END;
 }
 
+/* Initializes the new stream as a fork of x->source: validates the fork offset, inherits the content type and lifetime,
+ * increments the source's fork count, and copies the partial append if there is a sub-offset. */
 static enum kl_rc begin_fork(struct writing *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s, source;
@@ -197,7 +204,8 @@ static const char *type_of_new(const struct kl_durable_write *x) {
     return x->content_type[0] != '\0' ? x->content_type : "application/octet-stream";
 }
 
-/* NULL: it is the stream that x asks for. A fork need not name what it inherits. */
+/* Returns a description of how the existing stream differs from the one that `x` requests, or NULL if they match. A
+ * request for a fork may omit the properties that the fork inherits. */
 static const char *find_difference(const struct kl_durable_write *x, const struct kl_durable_stream *s) {
     bool is_fork = x->source != NULL;
     if (strcmp(is_fork ? x->source : "", s->source) != 0 || x->sub_offset != s->sub_offset ||
@@ -214,6 +222,8 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
     return x->close == s->closed ? NULL : s->closed ? "its end: it is closed" : "no end yet: it is open";
 }
 
+/* Creates the stream, replacing an ended one at the same path if that has no forks. Succeeds without a change if a
+ * matching stream already exists. */
 static enum kl_rc create_stream(struct writing *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
@@ -244,7 +254,8 @@ static enum kl_rc create_stream(struct writing *w) {
 
 /* ---- appending ---- */
 
-/* Sets x->known, and x->repeated for a number that was taken before. */
+/* Loads the producer's state into x->producer_state and rejects a stale epoch. Sets x->repeated if the sequence number
+ * was already accepted. */
 static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
     struct kl_durable_write *x = w->x;
     const struct kl_durable_producer *p = &x->producer;
@@ -259,6 +270,8 @@ static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
     return KL_OK;
 }
 
+/* Checks that the write has the producer's next sequence number, or starts a new epoch at 0, and stores the producer's
+ * new state. */
 static enum kl_rc advance_producer(struct writing *w, bool is_new) {
     struct kl_durable_write *x = w->x;
     const struct kl_durable_producer *p = &x->producer;
@@ -281,6 +294,8 @@ static bool is_own(const struct kl_session *session, const struct kl_durable_str
     return session->agent != NULL && strcmp(session->agent->id, s->agent) == 0;
 }
 
+/* Appends the body to a stream and closes the stream if requested. A duplicate write, or closing a closed stream,
+ * succeeds without a change and sets x->repeated. */
 static enum kl_rc append_to_stream(struct writing *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
@@ -317,7 +332,8 @@ static enum kl_rc append_to_stream(struct writing *w) {
 
 /* ---- deleting ---- */
 
-/* A deletion cannot be undone, so an agent deletes only what nobody else has written. */
+/* Deletes a stream. This cannot be undone, so an agent may delete only a stream that it has created and written by
+ * itself. */
 static enum kl_rc delete_stream(struct writing *w) {
     struct kl_durable_write *x = w->x;
     KL_TRY(kl__durable_find(&w->in, x->path, w->s, &x->refusal, w->err));
@@ -376,6 +392,8 @@ static void finish_command(struct kl_task *t) {
     x->done(x);
 }
 
+/* Checks the session's agent scope and the cluster's data format, and posts the write to the writer thread of the
+ * user's shard. */
 static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena) {
     struct kl_engine *e = l->engine;
     const struct kl_scope scope = kl__durable_scope(e, x->session->user).scope;
