@@ -1,5 +1,6 @@
-/* Finding a file for somebody who may see it, and reading it. Where policies bind him, he has to see a row that names
- * it, at the moment when he asks. An earlier version counts too where he could read it, but never for a link. */
+/* Finds a file for a caller who may see it, and reads it. If policies apply to the caller, a row that references the
+ * file must be visible to the caller at the time of the request. An earlier row version also counts if the caller could
+ * read it, except for signed links. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
@@ -10,18 +11,18 @@
 #include <xxhash.h>
 
 #define GUARD_MS 30000
-#define TRIES 8 /* while definitions change */
+#define TRIES 8 /* maximum number of attempts if the catalog keeps changing */
 
-/* ---- who may ---- */
+/* ---- permissions ---- */
 
-/* Who looks for a file, and where. */
+/* The session that is looking up a file, and the table in which it searches. */
 struct search {
     struct kl_engine *engine;
     struct kl_session session;
     struct kl_cat *cat;
     struct kl_table *table;
     struct kl_arena *arena;
-    bool in_history; /* too */
+    bool in_history; /* earlier row versions also count as references */
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
@@ -30,6 +31,8 @@ static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
                : kl_auth_may_read(kl_auth_role_at(&s->session, s->table), s->table, err);
 }
 
+/* Resolves the table of the address, switches the session to the file's owner if that is another user, and checks read
+ * permission. */
 static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
     const struct kl_table *t = s->table = kl_cat_table(s->cat, kl_cat_resolve_namespace(s->cat, a->ns), a->table);
     if (t == NULL) {
@@ -47,10 +50,11 @@ static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a
     return may_search(s, err);
 }
 
-/* ---- what there is ---- */
+/* ---- finding a file ---- */
 
 static enum kl_rc no_file(struct kl_err *err) { return kl_fail(err, KL_E_FILE_NOT_FOUND, "File not found"); }
 
+/* Reads and decodes a file's record into the arena. Returns KL_E_FILE_NOT_FOUND if there is none. */
 static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, int64_t id,
     struct kl_arena *arena, struct kl_file *ret, struct kl_err *err) {
     struct kl_pinned record;
@@ -63,7 +67,7 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     struct kl_slice copy = kl_arena_dup(arena, record.value);
     kl_pinned_release(&record);
     KL_TRY(copy.ptr != NULL ? kl_file_decode(copy, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory"));
-    ret->path = kl_arena_dup(arena, ret->path); /* as C texts */
+    ret->path = kl_arena_dup(arena, ret->path); /* copied so that the strings are NUL-terminated */
     ret->storage_id = kl_arena_dup(arena, ret->storage_id);
     return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
@@ -81,7 +85,8 @@ static bool has_path(struct kl_slice s) {
            memmem(s.ptr, s.len, "..", 2) != NULL;
 }
 
-/* Whether one of the rows with these entries passes the scan's guard. KL_E_NOT_FOUND. */
+/* Returns KL_OK if any row in the index entries with the prefix `uses` passes the scan's policy filter, and
+ * KL_E_NOT_FOUND otherwise. */
 static enum kl_rc find_passing(
     struct kl_engine *e, const struct kl_scan *scan, struct kl_slice uses, struct kl_err *err) {
     struct kl__finder *finder;
@@ -98,7 +103,8 @@ static enum kl_rc find_passing(
     return kl_iter_end(it, rc, err);
 }
 
-/* The guard is that of a SELECT of his. KL_E_NOT_FOUND: he sees none of the rows. KL_E_STALE_PLAN. */
+/* Checks that the caller can see a row that references the file, using the policy filter of a SELECT by the caller.
+ * Returns KL_E_NOT_FOUND if no such row is visible, or KL_E_STALE_PLAN if the catalog has changed. */
 static enum kl_rc find_seen(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     const struct kl_sql_ctx ctx = {.cat = s->cat, .session = &s->session};
@@ -118,7 +124,8 @@ static enum kl_rc find_seen(const struct search *s, int64_t id, struct kl_slice 
         .arena = s->arena,
         .guard = b.plan->guard,
         .guarding = &g};
-    struct kl_cat *now = kl_catalog_acquire(e->o.catalog); /* it knows all rows of the snapshot */
+    /* acquired after the snapshot, so it can decode every row in the snapshot */
+    struct kl_cat *now = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc = kl_cat_version(now) == kl_cat_version(s->cat) ? find_passing(e, &scan, uses, err) : KL_E_STALE_PLAN;
     rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_shows_file(e, &scan, id, err) : rc;
     kl_cat_release(now);
@@ -128,7 +135,7 @@ static enum kl_rc find_seen(const struct search *s, int64_t id, struct kl_slice 
     return rc;
 }
 
-/* The file with this id, if a row names it that he sees. */
+/* Reads the file with this ID if a row that the caller can see references it. Returns KL_E_FILE_NOT_FOUND otherwise. */
 static enum kl_rc find_named(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
     struct kl_key k;
@@ -142,9 +149,9 @@ static enum kl_rc find_named(const struct search *s, int64_t id, struct kl_file 
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
-/* ---- links ---- */
+/* ---- signed links ---- */
 
-/* As who has made the link, with the claims of his account. */
+/* Searches all tables for the file, with the role and claims of the user who created the link. */
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
     struct kl_file *ret, struct kl_err *err) {
     struct kl_user u;
@@ -177,7 +184,7 @@ static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, stru
     enum kl_rc rc = kl__replica_need(e, &file, NULL, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc); /* reading it says that it is missing */
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
-    f->digest = XXH3_createState(); /* without it nothing is compared */
+    f->digest = XXH3_createState(); /* if this allocation fails, the checksum is not verified */
     if (f->digest != NULL) {
         XXH3_64bits_reset(f->digest);
     }
@@ -198,7 +205,8 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
 
 enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
     bool away = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
-    if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) { /* the server's, not the user's */
+    if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) {
+        /* the storage rejected the server's credentials, not the user's */
         return err->rc = KL_E_IO;
     }
     if (!away) {
@@ -210,6 +218,7 @@ enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_
 
 /* ---- opening ---- */
 
+/* Opens a file that is addressed by table, directory and name, after validating the path and the caller's access. */
 static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
     int64_t id;
@@ -244,7 +253,7 @@ enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address
 
 static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct kl_slice piece, struct kl_err *err) {
     if (offset != f->checked || f->digest == NULL) {
-        return KL_OK; /* a part of it */
+        return KL_OK; /* a partial or out-of-order read cannot be verified */
     }
     XXH3_64bits_update(f->digest, piece.ptr, piece.len);
     f->checked += piece.len;

@@ -1,17 +1,17 @@
-/* Files of requests and downloads. What a file is and how it comes in: file/file.h. All of it blocks: for threads of
- * the query pool, and for jobs. */
+/* File uploads and downloads for FILE columns. See file/file.h for how files are represented and received. All
+ * functions block, so they must be called from the query pool or from jobs. */
 #ifndef KL_ENGINE_FILES_FILES_H
 #define KL_ENGINE_FILES_FILES_H
 
 #include "engine/shard/shard.h"
 
-/* ---- one statement with files (upload.c) ---- */
+/* ---- uploading the files of a statement (upload.c) ---- */
 struct kl_file_part {
-    struct kl_slice key;       /* FILE("key") */
-    struct kl_staged *content; /* at its end */
+    struct kl_slice key;       /* name by which the statement refers to the part, as in FILE("key") */
+    struct kl_staged *content; /* content of the part, completely received */
 };
 struct kl_upload {
-    /* in; all of it stays until kl_engine_upload_end */
+    /* Inputs, which must remain valid until kl_engine_upload_end: */
     const struct kl_session *session;
     struct kl_slice sql;
     const struct kl_val *params;
@@ -20,55 +20,60 @@ struct kl_upload {
     size_t n_parts;
     struct kl_arena *arena;
     const _Atomic bool *cancelled;
-    /* out */
-    struct kl_slice text; /* the statement, with references where files were named */
-    /* the engine's own */
+    /* Output: */
+    struct kl_slice text; /* the statement with each FILE() call replaced by a file reference */
+    /* Private to the engine: */
     struct kl_scope scope;
     uint32_t table;
-    struct kl_slice user;  /* for whom the files count; empty: for nobody */
-    struct kl_file *files; /* NULL: none has been promised a place */
-    bool *known;           /* of each: the partition has its content already */
+    struct kl_slice user;  /* user whose quota the files count toward, or empty if there is none */
+    struct kl_file *files; /* the reserved files, or NULL if none have been reserved */
+    bool *known;           /* for each file, whether the partition already stores the same content */
     size_t n_files;
     int64_t begun_ns;
 };
-/* Puts the files into the storage of the table that the statement writes to. They are there for good once a row names
- * them. */
+/* Stores the files in the storage of the table that the statement writes to, and sets x->text. The files become
+ * permanent once a row references them. The caller must call kl_engine_upload_end afterwards, even on failure. */
 enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_err *err);
-/* After the statement, and after a failure of the above: removes the files that no row names. */
+/* Removes the uploaded files that no row references. Call it after the statement has run, or after kl_engine_upload has
+ * failed. */
 void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x);
 
-/* ---- reading one (download.c) ---- */
+/* ---- downloading a file (download.c) ---- */
 struct kl_file_address {
     const struct kl_session *session;
-    struct kl_slice ns, table, sub, name; /* name: the stored one, or the bare id */
-    struct kl_slice user;                 /* whose file; empty: the session's. Not for SHARED tables */
-    /* A link in place of all that but `name` and `user`, who has made it. */
-    struct kl_slice signature; /* empty: none */
+    struct kl_slice ns, table, sub, name; /* `name` is the stored file name or just the file ID */
+    struct kl_slice user; /* owner of the file, or empty for the session's user; not allowed for SHARED tables */
+    /* A signed link replaces the fields above except for `name` and `user`, which is then the creator of the link. */
+    struct kl_slice signature; /* signature of the link, or empty if the address is not a link */
     int64_t expires_s;
 };
 struct kl__open_storage;
 struct kl_open_file {
     struct kl_file about;
     struct kl__open_storage *storage;
-    struct XXH3_state_s *digest; /* of what was read from the front on */
-    uint64_t checked;            /* bytes of it */
+    struct XXH3_state_s *digest; /* running checksum of the bytes read sequentially from the start of the file */
+    uint64_t checked;            /* number of bytes included in `digest` */
 };
-/* ret->about lives in the arena. KL_E_FILE_NOT_FOUND: none such, or no row names it. KL_E_NOT_FOUND: no such table. */
+/* Finds a file, checks that the caller may read it and opens it. ret->about is allocated in the arena, and the file
+ * must be closed with kl_engine_file_close. Returns KL_E_FILE_NOT_FOUND if the file does not exist or no visible row
+ * references it, and KL_E_NOT_FOUND if the table does not exist. */
 enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err);
-/* Appends. Fewer bytes than asked for are an error; so is the last piece, when all were read in order and are not what
- * was written. */
+/* Appends `length` bytes of the file, starting at `offset`, to `out`. Returns KL_E_CORRUPT if fewer bytes are
+ * available, or if this call completes a sequential read of the whole file and the checksum does not match. */
 enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
     const struct kl_until *until, struct kl_err *err);
-void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f); /* twice is fine */
+/* Closes the file. It is safe to call this more than once. */
+void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 
-/* ---- files that go (unused.c) ---- */
-/* Removes the files that no row has named for as long as their table keeps deleted rows, and those of uploads that an
- * end of the server has interrupted. On the background thread. */
+/* ---- removing unused files (unused.c) ---- */
+/* Removes files that have been unreferenced for longer than their table's retention period for deleted rows, and files
+ * of uploads that a shutdown or crash interrupted. Runs on the background thread. */
 void kl__files_sweep(struct kl_engine *e);
 
-/* For the files here. What went wrong with a storage; one that may be away is to be asked again, and only the log says
- * more. */
+/* Translates a storage error for the client and returns the new code. An I/O error or timeout of any storage other than
+ * `local` is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials become KL_E_IO.
+ * For use within this directory. */
 enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_err *err);
 
 #endif

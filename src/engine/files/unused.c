@@ -1,10 +1,11 @@
-/* Removes files that no row names: after their table's retention, and those of uploads that an end of the server has
- * interrupted. On the background thread. Formats: file/file.h.
+/* Removes files that no row references, once their table's retention period has passed, and files of uploads that a
+ * shutdown or crash interrupted. Runs on the background thread. See file/file.h for the record formats.
  *
- * A partition that a long write has to itself is left alone: the write may name what no row names yet.
+ * A partition that a long-running write holds exclusively is skipped, because the write may reference a file that no
+ * committed row references yet.
  *
- * Rows do not change with a dropped column. So the entries of its files are looked for once a version of the table, and
- * once after each start. */
+ * Dropping a column does not modify rows, so its file references remain in the index. They are searched for once per
+ * schema version of the table, and once after each startup. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
@@ -15,8 +16,9 @@
 
 #define TARGET "files"
 #define LOOKS_AT_ONCE 500
-#define HELD_MS (3600 * 1000) /* until the next look at a file that only earlier versions name */
-#define PATIENCE_MS 1000      /* with queries that still run: the next sweep is far away */
+#define HELD_MS (3600 * 1000) /* delay before rechecking a file that only earlier row versions reference */
+/* how long to wait for running queries to finish; waiting is worthwhile because sweeps are infrequent */
+#define PATIENCE_MS 1000
 
 struct look {
     struct kl__awaited awaited;
@@ -30,11 +32,13 @@ struct look {
 struct sweep {
     struct kl_engine *engine;
     const struct kl_table *table;
-    bool changed; /* it may have files of columns that are gone */
+    bool changed; /* the schema version has not been swept yet, so dropped columns may still have file references */
 };
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
+/* Removes each due file that is still unreferenced, or postpones it if the table's history references it, and deletes
+ * its due entry. */
 static enum kl_rc apply_look(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct look *l = KL_CONTAINER_OF(c, struct look, awaited.cmd);
     struct kl_key k;
@@ -52,7 +56,7 @@ static enum kl_rc apply_look(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* ---- columns that are gone ---- */
+/* ---- dropped columns ---- */
 
 struct drop {
     struct kl__awaited awaited;
@@ -62,6 +66,8 @@ struct drop {
     struct kl_key uses[LOOKS_AT_ONCE];
 };
 
+/* Deletes the collected file references of dropped columns, and schedules each file to be checked after the table's
+ * retention period. */
 static enum kl_rc apply_drop(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct drop *d = KL_CONTAINER_OF(c, struct drop, awaited.cmd);
     const struct kl_table *t = d->sweep->table;
@@ -88,6 +94,7 @@ static bool is_file_column(const struct kl_table *t, uint32_t id) {
     return false;
 }
 
+/* Collects up to BATCH_SIZE file references of the partition whose column is no longer a FILE column of the table. */
 static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
     const struct sweep *s = d->sweep;
     struct kl_key k;
@@ -124,15 +131,17 @@ static enum kl_rc drop_uses(const struct sweep *s, const struct kl_scope *scope,
     return rc;
 }
 
-/* ---- what is due ---- */
+/* ---- files that are due ---- */
 
-/* An upload of this run of the server may still be under way. */
+/* Returns true if a file is due to be checked. A file marked KL_FILE_DUE_AT_START is due only if it predates this run
+ * of the server, because a newer upload may still be in progress. */
 static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
     return ms == KL_FILE_DUE_AT_START ? id < e->first_id : ms <= kl_clock_wall_ms();
 }
 
 static int64_t time_of(struct kl_slice key) { return kl_file_key_last(kl_slice(key.ptr, key.len - 8)); }
 
+/* Collects up to BATCH_SIZE due files of the partition into l->due. */
 static enum kl_rc next_due(struct kl_engine *e, struct look *l, struct kl_err *err) {
     struct kl_key k;
     kl_file_key_due(&k, l->scope, l->table, -1, -1);
@@ -164,7 +173,8 @@ static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struc
     return s->engine->stopping ? KL_E_SHUTTING_DOWN : KL_OK;
 }
 
-/* A dropped column leaves its files behind. */
+/* Returns true if any schema version of the table has a FILE column. Older versions matter because a dropped column
+ * leaves its files behind. */
 static bool has_had_files(const struct kl_table *t) {
     for (size_t v = 0; v < t->n_versions; v++) {
         for (size_t i = 0; i < t->versions[v].n_cols; i++) {

@@ -1,5 +1,6 @@
-/* A statement with files: its table, a place for each file, and the statement as the rest of the server knows it. The
- * steps of a file: file/file.h. */
+/* Handles a statement with uploaded files: finds its target table, reserves a record and path for each file, stores the
+ * content, and rewrites the statement into plain SQL for the rest of the server. See file/file.h for the life cycle of
+ * a file. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
@@ -25,7 +26,7 @@ static const struct kl_file_part *find_part(const struct kl_upload *x, struct kl
     return NULL;
 }
 
-/* Each part is named by the statement, and the other way round. */
+/* Checks that every FILE() call in the statement has a part, and that every part is unique and used by a call. */
 static enum kl_rc match_parts(
     const struct kl_upload *x, const struct kl_file_call *calls, size_t n_calls, struct kl_err *err) {
     for (size_t i = 0; i < n_calls; i++) {
@@ -48,7 +49,8 @@ static enum kl_rc match_parts(
     return KL_OK;
 }
 
-/* The statement with a value in place of each call: the file's reference, or one of no file while there is none. */
+/* Builds the statement text with each FILE() call replaced by the file's reference, or by an empty placeholder if the
+ * files have not been reserved yet. */
 static enum kl_rc fill_in(
     struct kl_upload *x, const struct kl_file_call *calls, size_t n, struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf text, reference = {0};
@@ -83,7 +85,8 @@ static bool has_file_column(const struct kl_table *t, const uint16_t *cols, size
     return found;
 }
 
-/* Whether a file can stay: one that is written into a text goes with its upload. */
+/* Returns true if the statement writes to a FILE column. A reference written to a text column does not keep the file,
+ * which would be removed when the upload ends. */
 static bool writes_files(const struct kl_plan *p) {
     if (p->kind == KL_PLAN_UPDATE) {
         return has_file_column(p->table, p->dml->set_cols, p->dml->n_set);
@@ -93,6 +96,7 @@ static bool writes_files(const struct kl_plan *p) {
            (c != NULL && has_file_column(p->table, c->set_cols, c->n_set));
 }
 
+/* Checks that the plan is an INSERT or UPDATE that writes to a FILE column of a USER or SHARED table. */
 static enum kl_rc check_target(const struct kl_plan *p, struct kl_err *err) {
     if (p->kind != KL_PLAN_INSERT && p->kind != KL_PLAN_UPDATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Files belong into an INSERT or an UPDATE");
@@ -108,7 +112,8 @@ static enum kl_rc check_target(const struct kl_plan *p, struct kl_err *err) {
                                  p->table->qualified.ptr);
 }
 
-/* Binds the statement as it will run, so that whoever may not write is refused before anything is stored. */
+/* Finds the target table and scope by binding the statement as it will run, so that a caller without write permission
+ * is rejected before anything is stored. */
 static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl_slice text, struct kl_cat *cat,
     struct kl_table **ret, struct kl_err *err) {
     struct kl_session session = *x->session;
@@ -133,17 +138,19 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
     return rc;
 }
 
-/* ---- a place for each file ---- */
+/* ---- reserving the files ---- */
 
 struct reserve {
     struct kl__awaited awaited;
     struct kl_upload *upload;
     const char *storage_id;
     struct kl_slice folder;
-    uint64_t used_elsewhere; /* bytes of the user's files in the other shard, a moment ago */
+    /* bytes used by the user's files in the other shard, read shortly before the reservation */
+    uint64_t used_elsewhere;
 };
 
-/* A file of the partition that has the same content. */
+/* Looks for a file in the partition with the same content and, if there is one, makes `f` share its storage and path.
+ * Returns KL_E_NOT_FOUND otherwise. */
 static enum kl_rc find_same(struct kl__shard *s, const struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
     struct kl_key k;
     struct kl_buf record = {0};
@@ -170,7 +177,7 @@ static enum kl_rc find_same(struct kl__shard *s, const struct kl_upload *x, stru
     return rc;
 }
 
-/* The folders f0001, f0002 .. take as many files each as the configuration says. */
+/* Assigns the file to one of the directories f0001, f0002, ..., each of which holds the configured number of files. */
 static enum kl_rc choose_folder(
     const struct kl__writer *w, struct kl__shard *s, struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
     struct kl_buf value = {0};
@@ -189,6 +196,8 @@ static enum kl_rc choose_folder(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Sets the file's storage and builds its path from the partition's directory, the file's subdirectory and its stored
+ * name. */
 static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_err *err) {
     struct kl_upload *x = r->upload;
     struct kl_buf path;
@@ -205,7 +214,8 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
                : kl_fail(err, KL_E_TOO_LARGE, "the path of a file is too long for storage '%s'", r->storage_id);
 }
 
-/* A user's own partitions are in one shard, and shared tables in another. */
+/* Reads the size of the user's files in the other shard. A user's own partitions are in one shard and SHARED tables are
+ * in another, and the quota covers both. */
 static enum kl_rc apply_ask(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct reserve *r = KL_CONTAINER_OF(c, struct reserve, awaited.cmd);
     return kl__files_bytes(w, s, r->upload->user, &r->used_elsewhere, &c->err);
@@ -225,6 +235,7 @@ static enum kl_rc ask_other_shard(
     return KL_OK;
 }
 
+/* Returns KL_E_FILE_QUOTA if the new files would make the user exceed files.user_bytes. */
 static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
     uint64_t most = w->engine->o.files.user_bytes, used, more = 0;
@@ -247,6 +258,8 @@ static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, str
     return KL_E_FILE_QUOTA;
 }
 
+/* Assigns an ID and a path to file `i` and writes its record. Also writes a due entry, so that the file is removed
+ * after a restart unless a row references it. */
 static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct kl__shard *s, size_t i) {
     struct kl_upload *x = r->upload;
     struct kl_file *f = &x->files[i];
@@ -284,6 +297,8 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
+/* Chooses the storage, and commits the records of all files on the shard's writer thread, subject to the quota. Blocks.
+ * Sets x->files on success. */
 static enum kl_rc reserve_files(
     struct kl_engine *e, struct kl_upload *x, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
     struct reserve r = {.upload = x};
@@ -321,7 +336,7 @@ static enum kl_rc reserve_files(
 
 /* ---- content ---- */
 
-/* Whether its record is there: a dropped table takes it away. */
+/* Checks that the file's record still exists, and returns KL_E_NOT_FOUND if dropping the table has removed it. */
 static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, int64_t id, struct kl_err *err) {
     struct kl_pinned record;
     struct kl_key k;
@@ -333,7 +348,9 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the table was dropped") : rc;
 }
 
-/* With the path claimed, nobody removes what lies there. An erasure does not ask: what came after it goes again. */
+/* Moves a staged file into the storage and creates its replicas. The caller has claimed the path, so garbage collection
+ * cannot remove the file. Erasure ignores claims, so if the user was erased in the meantime, the file is deleted again
+ * here. */
 static enum kl_rc put_content(
     struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, const char *from, struct kl_err *err) {
     const struct kl_until until = {.cancelled = x->cancelled};
@@ -367,7 +384,7 @@ static enum kl_rc put_files(struct kl_engine *e, struct kl_upload *x, struct kl_
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- entry point ---- */
 
 enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_err *err) {
     struct kl_file_call *calls;
@@ -391,7 +408,7 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
     return fill_in(x, calls, n, &x->text, err);
 }
 
-/* ---- files that no row names ---- */
+/* ---- removing unreferenced files ---- */
 
 struct forget {
     struct kl__awaited awaited;
@@ -406,7 +423,8 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* What has become of a file. KL_E_NOT_FOUND: nothing. */
+/* Reads a file's record after the statement, to find out whether a row references the file and whether its path has
+ * changed. Returns KL_E_NOT_FOUND if the record no longer exists. */
 static enum kl_rc read_fate(
     struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, bool *ret_named, bool *ret_moved) {
     struct kl_pinned record;
@@ -417,7 +435,8 @@ static enum kl_rc read_fate(
     KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
     enum kl_rc rc = kl_file_decode(record.value, f->id, &now, &ignored);
     *ret_named = rc == KL_OK && !now.is_new;
-    *ret_moved = rc == KL_OK && !kl_slice_eq(now.path, f->path); /* another upload had the same content */
+    /* the path changes if another upload had the same content */
+    *ret_moved = rc == KL_OK && !kl_slice_eq(now.path, f->path);
     kl_pinned_release(&record);
     return rc;
 }
