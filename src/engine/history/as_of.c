@@ -1,25 +1,26 @@
-/* SELECT .. AS OF: the rows of a partition at an earlier moment.
+/* SELECT .. AS OF: reads the rows of a partition at an earlier timestamp.
  *
- * The moment becomes a _seq for each scope, between two of its changes. The rows of then are
+ * For each scope, the timestamp is converted to a boundary _seq between two changes. The result has two parts:
  *
- *   the live ones up to that _seq   nobody has touched them since, so keys, indexes, caches and archived files find
- *                                   them as ever
- *   the rows before of entries      that lie above it, as far as those rows lie at or below it
+ *   live rows up to the boundary    These have not changed since, so they are read through the usual keys, indexes,
+ *                                   caches and segments.
+ *   old rows from history entries   These come from entries above the boundary whose old row is at or below it.
  *
- * So a query costs what it costs now, and a look at each row of the table that was changed since. The statement's
- * filter sorts out the second kind; the guard is tested on both. */
+ * A query therefore has its usual cost, plus one entry read for each change to a row of the table since the timestamp.
+ * The statement's filter removes the old rows that do not match. The policy filter is applied to both parts. */
 #include "engine/history/internal.h"
 #include "engine/scan/scan_internal.h"
 
 #include <stdlib.h>
 
-#define SLACK_US KL_US_PER_SEC /* '7 days ago' is a little longer ago by the time it is read */
+/* tolerance at the retention limit, because '7 days ago' is slightly older by the time it is checked */
+#define SLACK_US KL_US_PER_SEC
 
-/* A statement reads for one user, and so in two scopes at most. */
+/* A statement reads on behalf of one user, so it needs a boundary for at most two scopes. */
 struct kl__as_of {
     struct kl_engine *engine;
     int64_t moment_us;
-    int64_t upto[KL_SCOPE_SHARED + 1]; /* by kind of scope; 0: not looked up yet */
+    int64_t upto[KL_SCOPE_SHARED + 1]; /* boundary _seq, indexed by scope kind; 0 if not looked up yet */
 };
 
 struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t moment_us) {
@@ -30,7 +31,7 @@ struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t moment_us) {
 
 void kl__as_of_free(struct kl__as_of *a) { free(a); }
 
-/* ---- whether there is such a past ---- */
+/* ---- checking that the history covers the timestamp ---- */
 
 static enum kl_rc fail_no_history(const struct kl_table *t, struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "AS OF cannot read %s, which keeps no history", t->qualified.ptr);
@@ -57,19 +58,19 @@ enum kl_rc kl__as_of_check(
     return KL_E_EXEC;
 }
 
-/* ---- its rows ---- */
+/* ---- reading the rows ---- */
 
 struct past_rows {
-    struct kl__row_source base; /* of the entries */
-    struct kl_scan scan;        /* of the live rows: the caller's slots, then _seq */
-    struct kl_eval ev;          /* pays for what is passed over */
+    struct kl__row_source base; /* row source that decodes the old rows in history entries */
+    struct kl_scan scan;        /* scan of the live rows, which reads the caller's slots followed by _seq */
+    struct kl_eval ev;          /* evaluation context whose budget is charged for skipped rows */
     int64_t upto;
     uint64_t passed;
-    struct kl_source *live; /* NULL: it has ended */
+    struct kl_source *live; /* source of the live rows; NULL once it is exhausted */
     struct kl_val *live_row;
     struct kl_iter *entries;
-    struct kl_key first; /* of the entries */
-    bool has_begun;      /* with them */
+    struct kl_key first; /* key of the first history entry above the boundary */
+    bool has_begun;      /* `entries` has been positioned */
     int16_t slots[];
 };
 
@@ -88,6 +89,8 @@ static enum kl_rc next_live(struct past_rows *s, struct kl_val *row, struct kl_e
     return KL_OK;
 }
 
+/* Reads the next row version that was current at the timestamp and has been replaced or deleted since. Returns KL_E_END
+ * after the last one. */
 static enum kl_rc next_replaced(struct past_rows *s, struct kl_val *row, struct kl_err *err) {
     for (;;) {
         struct kl__history_entry x;

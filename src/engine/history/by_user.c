@@ -1,8 +1,9 @@
-/* Writes the index of the shared scope's changes by user; history.h has the keys.
+/* Maintains the per-user index of the changes in the shared scope. history.h describes the keys.
  *
- * New records are indexed in their own commit. Older ones, written before KL_FORMAT_LIMITS or restored from a backup,
- * are indexed from the newest to the oldest, and each step lowers the id from which the index is complete. The steps
- * read the records on the writer, so they cannot bring back a name that an erasure has removed. */
+ * A new record is indexed in the commit that writes it. Older records, which were written before KL_FORMAT_LIMITS or
+ * restored from a backup, are backfilled from the newest to the oldest, and each step lowers the id from which the
+ * index is complete. The steps read the records on the writer thread, so they cannot reintroduce a name that an erasure
+ * has removed. */
 #include "base/format.h"
 #include "engine/history/internal.h"
 #include "engine/scan/user_records.h"
@@ -60,9 +61,9 @@ enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64
     return rc;
 }
 
-/* ---- older records ---- */
+/* ---- backfilling older records ---- */
 
-/* Collects the index keys of the newest records below *from, and lowers *from to the last of them. */
+/* Adds to `keys` the index keys of the newest records below *from, and lowers *from to the id of the oldest of them. */
 static enum kl_rc collect_keys(struct kl_batch *b, int64_t *from, struct kl_batch *keys, struct kl_err *err) {
     struct kl_key prefix, end;
     enum kl_rc rc = KL_OK;
@@ -85,7 +86,7 @@ static enum kl_rc collect_keys(struct kl_batch *b, int64_t *from, struct kl_batc
     return kl_iter_end(it, rc, err);
 }
 
-/* Indexes the next older records. Returns KL_E_END if there are none. */
+/* Indexes the next batch of older records on the writer thread. Returns KL_E_END if there are none. */
 static enum kl_rc apply_fill(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl_key key;
     int64_t before = INT64_MAX;

@@ -1,4 +1,4 @@
-/* Files that earlier versions of rows name: see files.h. */
+/* Retention of the files that earlier row versions reference. See files.h. */
 #include "engine/history/files.h"
 
 #include "base/format.h"
@@ -38,16 +38,17 @@ void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, u
     }
 }
 
-/* Where the holder of a file is looked for. */
+/* Context for looking up the history entry that holds a file. */
 struct holding {
     struct kl_batch *batch;
     const struct kl_table *table;
     const struct kl_scope *scope;
     struct kl_arena *arena;
-    struct kl_buf *value; /* has the entry afterwards */
+    struct kl_buf *value; /* receives the entry's bytes, which the decoded entry points into */
 };
 
-/* KL_E_NOT_FOUND: there is none, it was swept or erased, or the column is gone. */
+/* Reads the history entry that holds the file `id`. Returns KL_E_NOT_FOUND if there is no hold, if the entry was swept
+ * or erased, or if the referencing column was dropped. */
 static enum kl_rc find_holder(const struct holding *h, int64_t id, struct kl__history_entry *ret, struct kl_err *err) {
     struct kl_key key;
     struct kl_row_view row;

@@ -1,19 +1,23 @@
-/* Files that earlier versions of rows name. They stay for as long as those versions do.
+/* Retention of the files that earlier row versions reference. A file is kept for as long as such a version is in the
+ * history. A hold records this:
  *
- *   hold   scope | KL_PAST_ID u32 | table u32 | 0 i64 | file id i64   -> _seq i64 be of the newest entry whose row
- *                                                                        before names the file
+ *   hold   scope | KL_PAST_ID u32 | table u32 | 0 i64 | file id i64   -> _seq i64 be of the newest entry whose old
+ *                                                                        row references the file
  *
- * A hold counts while that entry has the row. It goes with its file. */
+ * A hold is effective only while that entry still contains the old row. The hold is deleted with its file. */
 #ifndef KL_ENGINE_HISTORY_FILES_H
 #define KL_ENGINE_HISTORY_FILES_H
 
 #include "engine/scan/guard.h"
 
-/* On the shard's writer: whether an earlier version names the file; yes after an error. */
+/* Returns true if a row version in the history references the file, and also after an error, so that the file is kept.
+ * Runs on the shard's writer thread. */
 bool kl__history_holds_file(
     struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
+/* Adds the deletion of a file's hold to the batch. Call when the file is deleted. */
 void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, uint32_t table, int64_t id);
-/* The same in the partition of a scan, whose guard the newest such version has to pass. KL_E_NOT_FOUND. */
+/* Returns KL_OK if a row version in the history of the scan's partition references the file, and the newest such
+ * version passes the scan's policy filter. Otherwise returns KL_E_NOT_FOUND, or a read error. */
 enum kl_rc kl__history_shows_file(struct kl_engine *e, const struct kl_scan *scan, int64_t id, struct kl_err *err);
 
 #endif

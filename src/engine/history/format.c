@@ -1,4 +1,5 @@
-/* Keys and values of history; history.h has the formats. Bytes that are read are not trusted. */
+/* Encodes and decodes the history keys and values that history.h specifies. The decoders treat their input as
+ * untrusted. */
 #include "engine/history/format.h"
 #include "engine/scan/user_records.h"
 #include "store/key.h"
@@ -6,7 +7,7 @@
 #define RECORD_FORMAT 1
 #define RECORD_OF_ALL_TABLES 1u
 #define RECORD_UNDO 2u
-#define TABLE_MIN_BYTES 4 /* of a table in a record */
+#define TABLE_MIN_BYTES 4 /* minimum encoded size of one table's counts in a change record */
 #define ENTRY_BEFORE 1u
 #define ENTRY_AFTER 2u
 #define ENTRY_ERASED 4u
@@ -53,7 +54,8 @@ enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "a key is damaged") : KL_OK;
 }
 
-/* The keys of times hold the table in 64 bits, and no table has the id 0. */
+/* Start and rewrite keys store the table id in 64 bits. No table has the id 0, so a leading zero u32 identifies
+ * them. */
 uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time) {
     struct kl_reader r;
     kl_reader_init(&r, rest);
@@ -167,7 +169,8 @@ static struct kl_slice body_of(struct kl_slice row, int64_t seq, struct kl_row_h
     return body;
 }
 
-/* The head of the row after is left out: it holds distances between numbers, which change when a workspace commits. */
+/* The new row's header is not stored, because it contains differences between sequence numbers, which change when a
+ * workspace commits. */
 void kl__entry_encode(
     struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out) {
     struct kl_row_head head;

@@ -1,34 +1,47 @@
-/* Shared by the files of this folder. */
+/* Internal declarations shared by the files in this directory. */
 #ifndef KL_ENGINE_HISTORY_INTERNAL_H
 #define KL_ENGINE_HISTORY_INTERNAL_H
 
 #include "engine/history/format.h"
 
-/* ---- reader.c: records whatever their age. h->records is at the one that was found. KL_E_NOT_FOUND ---- */
+/* ---- reader.c ---- */
+/* Positions h->records at the first change record with an id of at least `from`, even if it has expired, and sets
+ * *ret_id. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err);
+/* Positions h->records at the last change record with an id below `id`, even if it has expired, and sets *ret_id.
+ * Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err);
 
 /* ---- by_user.c ---- */
-/* Adds a new record of the shared scope to the index, if the format allows it. Runs on the writer. */
+/* Adds a new record of the shared scope to the per-user index, if the data format supports that index. Runs on the
+ * writer thread. */
 void kl__by_user_add(struct kl__writer *w, struct kl_batch *b, const struct kl__change_record *c);
-/* Reads the id from which the index is complete, or INT64_MAX if it is not complete for any. */
+/* Reads the change id from which the per-user index is complete. Sets *ret_id to INT64_MAX if no part is known to be
+ * complete. */
 enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64_t *ret_id, struct kl_err *err);
-/* Adds the records that the index lacks, in short commits. Waits for the writer. */
+/* Adds the older records that the per-user index lacks, in short commits. Waits for the writer thread. */
 enum kl_rc kl__by_user_fill(struct kl_engine *e, struct kl_err *err);
 
 /* ---- start.c ---- */
-/* The time of a commit that changes the shard, on its writer: the clock's, but above all earlier ones. */
+/* Returns the timestamp for a commit that changes the shard: the current time, raised if necessary to exceed all
+ * earlier commit times. Runs on the shard's writer thread. */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s);
-void kl__history_start_now(struct kl_engine *e, uint32_t table); /* on writer 0 */
+/* Makes the table's history start at the current commit. Runs on writer thread 0. */
+void kl__history_start_now(struct kl_engine *e, uint32_t table);
+/* Records that the current commit rewrites all rows of the table. Runs on writer thread 0. */
 void kl__history_rewritten_now(struct kl_engine *e, uint32_t table);
+/* Adds the start time of a table's history to the batch. */
 void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us);
+/* Decodes a stored start or rewrite time. Returns KL_E_CORRUPT if the value is too short. */
 enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err);
-/* KL_E_NOT_FOUND: the table keeps no history. snap NULL: latest. */
+/* Reads the time from which a table's history is complete. If `snap` is NULL, reads the latest state. Returns
+ * KL_E_NOT_FOUND if the table keeps no history. */
 enum kl_rc kl__history_start(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
 
 /* ---- files.c ---- */
-/* With the entry `seq` that keeps this row as the version before: the files that it names are held. */
+/* Adds a hold for each file that the old row of `before` references. `seq` identifies the history entry that contains
+ * that row. */
 void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, const struct kl_change *before,
     int64_t seq, struct kl_arena *scratch);
 

@@ -1,8 +1,9 @@
-/* The write side of history: a commit's list of changed rows becomes entries and records in that same commit.
+/* Writes history: converts a commit's list of changed rows into entries and change records in the same commit.
  *
- * The list is the one that live queries and topics get (w->changes). Failed statements and savepoints have already cut
- * it, and cascades are in it, so no statement has to think of history. A workspace makes its entries in the query pool,
- * under its own numbers; only the records, which have the time of the commit, are left to the writer. */
+ * The list is w->changes, which live queries and topics also use. It already excludes failed statements and rolled-back
+ * savepoints and includes cascades, so individual statements need no history logic. A workspace builds its entries in
+ * the query pool, with provisional sequence numbers. Only the change records, which contain the commit time, are
+ * written on the writer thread. */
 #include "base/format.h"
 #include "engine/history/internal.h"
 
@@ -24,9 +25,10 @@ struct rewritten_table {
     uint32_t id;
 };
 struct kl__journal {
-    struct kl__change_record record; /* as far as all scopes share it; numbers may be a workspace's own */
-    size_t first;                    /* of w->changes */
-    struct journal_scope *scopes;    /* that have entries */
+    /* the fields that the records of all scopes share; its sequence numbers are provisional in a workspace */
+    struct kl__change_record record;
+    size_t first;                 /* index of this commit's first element in w->changes */
+    struct journal_scope *scopes; /* the scopes in which the commit has history entries */
     struct undone_change *undone;
     struct rewritten_table *rewritten;
 };
@@ -35,7 +37,7 @@ static enum kl_rc fail_no_room(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit into memory; change fewer rows");
 }
 
-/* ---- who writes, and why ---- */
+/* ---- the user, actor and reason of a change ---- */
 
 static enum kl_rc keep_text(struct kl__writer *w, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
     *ret = text.len > 0 ? kl_arena_dup(&w->drain, text) : KL_S("");
@@ -57,7 +59,8 @@ static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, 
     return KL_OK;
 }
 
-/* Before the journal changes: a savepoint may hold it as it is. */
+/* Replaces w->journal with a copy. Call before modifying the journal, because a savepoint may refer to the current
+ * one. */
 static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *copy = KL_ARENA_NEW(&w->drain, struct kl__journal);
     KL_TRY(copy != NULL ? KL_OK : fail_no_room(err));
@@ -66,7 +69,8 @@ static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Of the requests of one transaction, the last that writes with a reason gives it. */
+/* In a transaction that spans several requests, the last request that writes with a reason determines the change's
+ * reason. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     KL_TRY(w->journal == NULL ? new_journal(w, s, err) : KL_OK);
     const struct kl__change_record *c = &w->journal->record;
@@ -122,7 +126,7 @@ static struct journal_scope *find_scope(const struct kl__journal *j, const struc
     return s;
 }
 
-/* NULL: out of memory. */
+/* Returns the row counters of a table in a scope, creating them on first use. Returns NULL if memory runs out. */
 static struct kl__change_table *counts_of(struct kl__writer *w, const struct kl_scope *scope, uint32_t table) {
     struct journal_scope *s = find_scope(w->journal, scope);
     if (s == NULL) {
@@ -149,7 +153,8 @@ static struct kl__change_table *counts_of(struct kl__writer *w, const struct kl_
     return &s->tables[s->n_tables++];
 }
 
-/* Of a row, from its first change in the commit to its last. */
+/* Writes the history entry for the net effect on one row, given its first and last change in the commit. Writes nothing
+ * if the row was inserted and then deleted. */
 static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first, const struct kl_change *last,
     struct kl_buf *value, struct kl_err *err) {
     const struct kl_scope scope = {
@@ -183,7 +188,8 @@ static int compare_to_change(const void *seq, const void *change) {
     return kl__compare_seqs(seq, &(*(const struct kl_change *const *)change)->seq);
 }
 
-/* kept: ascending by _seq. firsts[i] becomes the first change of the row whose last one is kept[i], else NULL. */
+/* Links the changes of each row in `recorded`, which is sorted by _seq. If recorded[i] is the last change of a row,
+ * firsts[i] is set to that row's first change, and otherwise to NULL. */
 static void link_versions(const struct kl_change **kept, const struct kl_change **firsts, size_t n) {
     for (size_t i = 0; i < n; i++) {
         KL_ASSERT(i == 0 || kept[i - 1]->seq < kept[i]->seq);

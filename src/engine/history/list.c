@@ -1,17 +1,17 @@
-/* Walks over whole histories: system.changes, and the check of a data directory. */
+/* Scans of a scope's entire history, for system.changes and for the consistency check of a data directory. */
 #include "engine/history/list.h"
 
 #include "engine/history/internal.h"
 
-#define ARENA_BYTES ((size_t)64 << 20) /* of one record */
+#define ARENA_BYTES ((size_t)64 << 20) /* memory limit for decoding one change record */
 
 /* ---- system.changes ---- */
 
-/* One of the two scopes, at its next change. */
+/* A cursor over the changes of one scope, either the user's or the shared one. */
 struct side {
     struct kl__history_reader reader;
     struct kl_arena arena;
-    struct kl__change_record next; /* id INT64_MAX: there is none */
+    struct kl__change_record next; /* the next change to list; its id is INT64_MAX at the end */
 };
 
 static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, struct kl_err *err) {
@@ -28,7 +28,7 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* parts: the records of one commit. */
+/* Emits one row of system.changes. `parts` contains the commit's change record from each scope. */
 static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl__change_record *const *parts, size_t n,
     struct kl_buf *names, struct kl_err *err) {
     const struct kl__change_record *c = parts[0];
@@ -55,6 +55,7 @@ static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl_
     return names->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : l->visit(l->ctx, row, err);
 }
 
+/* Merges the changes of both scopes in id order, and emits one row for each id. */
 static enum kl_rc merge_sides(
     const struct kl__change_list *l, struct side sides[2], struct kl_buf *names, struct kl_err *err) {
     for (int64_t id = l->after_id;;) {
@@ -94,7 +95,7 @@ enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err)
     return rc;
 }
 
-/* ---- the check ---- */
+/* ---- consistency check ---- */
 
 static enum kl_rc verify_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct kl_row_view view;
@@ -107,7 +108,8 @@ static enum kl_rc verify_row(void *ctx, const struct kl__change_row *row, struct
     return KL_OK;
 }
 
-/* Entries may be missing where the sweep has been, and nowhere else. */
+/* Checks the entries of the change's i-th table. Entries may be missing only if the change is older than the start of
+ * the table's history, because the sweep has then removed them. */
 static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_record c, size_t i, struct kl_err *err) {
     int64_t start_us = INT64_MAX;
     c.tables += i;

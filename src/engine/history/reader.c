@@ -1,4 +1,4 @@
-/* Finding changes and their rows. One thread, which may wait for the disk. */
+/* Looks up changes and their rows. A reader belongs to one thread, and may block on disk I/O. */
 #include "engine/history/internal.h"
 
 static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **kept) {
@@ -52,7 +52,7 @@ enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *
     return end_of(it, err);
 }
 
-/* The change that undid this one; 0: none. */
+/* Sets *ret to the id of the change that undid the change `id`, or to 0 if there is none. */
 static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *ret, struct kl_err *err) {
     struct kl_key key;
     struct kl_pinned mark;
@@ -67,7 +67,8 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
     return *ret > id ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the mark of change %lld is damaged", (long long)id);
 }
 
-/* Each further undo of the undo turns it round once more. */
+/* Sets c->undone_by by following the chain of undos. Each undo reverts the previous one, so the change counts as undone
+ * only if the chain has an odd length. */
 static enum kl_rc find_undo(struct kl__history_reader *h, struct kl__change_record *c, struct kl_err *err) {
     bool holds = false;
     KL_TRY(read_mark(h, c->id, &c->undone_by, err));
@@ -78,7 +79,8 @@ static enum kl_rc find_undo(struct kl__history_reader *h, struct kl__change_reco
     return KL_OK;
 }
 
-/* A change is taken back whole, so it ends with the first of its tables' histories. */
+/* Returns true if the change is within the retention period of all its remaining tables, and at least one table
+ * remains. A change is undone as a whole, so the shortest retention applies. */
 static bool is_kept(const struct kl_cat *cat, const struct kl__change_record *c) {
     int64_t age_us = kl_clock_wall_us() - c->at_us;
     bool any = false;
@@ -93,7 +95,7 @@ static bool is_kept(const struct kl_cat *cat, const struct kl__change_record *c)
     return any;
 }
 
-/* The record that the iterator is at. */
+/* Decodes the record at h->records into the arena. Returns KL_E_NOT_FOUND if the change is no longer retained. */
 static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
@@ -114,7 +116,7 @@ enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_a
     return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
-/* Works like kl__record_from, but skips the indexed records that h->shown_to cannot see. */
+/* Works like kl__record_from, but uses the per-user index to skip records that h->viewer cannot see. */
 static enum kl_rc next_candidate(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
     const struct kl_session *s = h->shown_to;
     struct kl_key first, last;
@@ -150,9 +152,10 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
     return rc;
 }
 
-/* A bisection of the ids, as times rise with them. Records below `low` are not later than the moment; the first one
- * at or above `high` is, and *ret_seq lies just below it. An id holds about its record's time, so the search begins
- * there. Every other look is at the neighbour of the last record, which usually ends it. */
+/* Does a binary search over the change ids, because times increase with ids. Records below `low` are not later than the
+ * timestamp. The first record at or above `high` is later, and *ret_seq is just below its id. An id encodes
+ * approximately its record's time, which gives the first probe. Every second probe checks the neighbor of the previous
+ * record, which usually ends the search. */
 enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err) {
     int64_t low = 0, high = KL_OWN_SEQ, id;
     int64_t from = kl_snowflake_floor(KL_MIN(moment_us / 1000, kl_snowflake_ms(high - 1)));
@@ -186,6 +189,8 @@ struct visiting {
     void *ctx;
 };
 
+/* Visits the `n` entries that the change has for table `t`, skipping erased ones. Returns KL_E_EXEC if some are
+ * missing. */
 static enum kl_rc visit_entries(
     struct kl__history_reader *h, const struct visiting *v, struct kl_table *t, uint64_t n, struct kl_err *err) {
     struct kl_iter *it = open_iter(h, KL_PAST_ID, &h->entries);

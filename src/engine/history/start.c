@@ -1,11 +1,11 @@
-/* The time of changes, and the time from which the history of a table is whole.
+/* Assigns timestamps to changes, and tracks the time from which each table's history is complete.
  *
- * That start is a key in the store, written in the commit that makes it true. A query reads it at its own snapshot, so
- * it cannot take swept or unrecorded history for a time in which nothing changed. */
+ * The start time is a key in the store, and is written in the commit at which it takes effect. A query reads it at its
+ * own snapshot, so the query cannot mistake swept or unrecorded history for a period without changes. */
 #include "engine/history/internal.h"
 
-/* The shard's highest _seq outlives a restart and reaches the next leader, whose first_id lies above it. So raising it
- * to this time keeps later times above this one, whatever their clock says. */
+/* The shard's highest _seq survives a restart and is replicated to the next leader, whose first_id is above it. Raising
+ * that _seq to this timestamp therefore keeps later timestamps higher, regardless of the clock. */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
     int64_t now = KL_MAX(kl_clock_wall_us(), (kl_snowflake_ms(e->first_id) + 1) * 1000), last = e->last_change_us;
     while (!atomic_compare_exchange_weak(&e->last_change_us, &last, KL_MAX(now, last + 1))) {
@@ -84,7 +84,8 @@ enum kl_rc kl__history_rewritten_at(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Queries rely on NOT NULL and on the primary key, which were checked for the present rows alone. */
+/* Returns true if the new definition adds a NOT NULL constraint or changes the primary key. The history must then
+ * restart, because queries rely on these constraints, and only the current rows were checked against them. */
 static bool promises_more(const struct kl_table *was, const struct kl_table *is) {
     for (const struct kl_column *c = is->cols; c < is->cols + is->n_cols; c++) {
         const struct kl_column *old = was->cols;
@@ -102,7 +103,7 @@ static bool promises_more(const struct kl_table *was, const struct kl_table *is)
     return false;
 }
 
-/* Returns true if the commit under way has set the start of the table's history. */
+/* Returns true if the current commit has already set the start of the table's history. */
 static bool is_start_set(struct kl_engine *e, uint32_t table) {
     struct kl_key key;
     kl__start_key(&key, table);

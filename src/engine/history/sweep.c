@@ -1,8 +1,9 @@
-/* Removing history: what is too old, that of dropped tables, and an erased user's part in the shared scope. On threads
- * that may wait. Everything is read at a snapshot and goes through the writers, so followers get it by the log.
+/* Removes history: expired changes, the history of dropped tables, and an erased user's data in the shared scope. Runs
+ * on threads that may block. It reads at a snapshot and commits through the writer threads, so followers receive the
+ * deletions through the log.
  *
- * Entries of a table, and records, go from the oldest on and up to the first that has to stay. So an agent's change in
- * a table with a shorter HISTORY keeps the entries behind it, for its 7 days at most. */
+ * Change records and each table's entries are removed from the oldest up to the first that must be retained. An agent's
+ * change to a table with a shorter HISTORY therefore also retains the later entries, for at most its 7 days. */
 #include "engine/history/internal.h"
 #include "engine/scan/user_records.h"
 #include "store/key.h"
@@ -10,21 +11,22 @@
 #include <stdlib.h>
 
 #define TARGET "history"
-#define SINGLE_KEYS 64 /* fewer go one by one: every range that is deleted slows reads until it is compacted away */
+/* delete up to this many keys individually, because each range deletion slows reads until it is compacted */
+#define SINGLE_KEYS 64
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
-#define NOTES_AT_ONCE 200000 /* for one pass over the history of a table */
+#define NOTES_AT_ONCE 200000 /* maximum number of erasure notes that one pass over a table's history handles */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct sweep {
     struct kl__awaited awaited;
     struct kl_engine *engine;
     const _Atomic bool *stop;
-    struct kl_batch *batch; /* not committed yet */
-    uint16_t shard;         /* of its keys */
+    struct kl_batch *batch; /* operations that are not committed yet */
+    uint16_t shard;         /* the shard to which the keys in `batch` belong */
     struct kl_arena arena;
     int64_t now_us;
-    uint32_t table; /* whose history goes as a whole */
+    uint32_t table; /* the dropped table whose entire history is being removed */
 };
 
 static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool *stop) {
@@ -52,7 +54,8 @@ static enum kl_rc commit_batch(struct sweep *s, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Before operations that belong into one commit of the shard. */
+/* Prepares the batch for a group of operations on `shard` that must be committed together. Commits the batch first if
+ * it is full or belongs to another shard. Fails if the sweep was stopped. */
 static enum kl_rc make_room(struct sweep *s, uint16_t shard, struct kl_err *err) {
     bool is_full = kl_batch_count(s->batch) >= OPS_AT_ONCE || kl_batch_bytes(s->batch) >= BYTES_AT_ONCE;
     KL_TRY(*s->stop ? kl_until_fail(KL_E_CANCELLED, err) : KL_OK);
@@ -74,7 +77,7 @@ static bool is_below(struct kl_iter *it, const struct kl_key *to) {
     return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(to)) < 0;
 }
 
-/* The keys in [from, to). The iterator is at the first one behind them afterwards. */
+/* Deletes the keys in [from, to), and leaves the iterator at the first key after that range. */
 static enum kl_rc remove_keys(
     struct sweep *s, struct kl_iter *it, const struct kl_key *from, const struct kl_key *to, struct kl_err *err) {
     size_t n = 0;
@@ -93,7 +96,7 @@ static struct kl_iter *entries_iter(struct kl_engine *e, const struct kl_key *pr
         e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
 }
 
-/* Its entries, and its holds of files. */
+/* Deletes all of a table's history entries and file holds in one scope. */
 static enum kl_rc remove_table(
     struct sweep *s, struct kl_iter *it, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl_key from, to;
@@ -118,7 +121,7 @@ enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _At
     return sweep_end(&s, kl__each_in(e, KL_CF_DEAD, KL_PAST_ID, drop_in_scope, &s, err), err);
 }
 
-/* ---- what is too old ---- */
+/* ---- expired history ---- */
 
 struct raising {
     struct kl__awaited awaited;
@@ -139,7 +142,8 @@ static enum kl_rc apply_raise(struct kl__cmd *c, struct kl__writer *w, struct kl
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Before entries go, and once a sweep: queries learn that the table's history begins later. */
+/* Advances the start of the table's history to its retention limit, so that queries reject earlier timestamps. Call
+ * before deleting entries. Commits at most once per table and sweep. */
 static enum kl_rc raise_start(struct sweep *s, const struct kl_table *t, struct kl_err *err) {
     struct raising r = {.table = t->id, .start_us = s->now_us - kl__history_keep_us(t, false)};
     int64_t start_us;
@@ -159,13 +163,15 @@ static bool has_table(const struct kl__change_record *c, uint32_t table) {
     return i < c->n_tables;
 }
 
-/* The _seq up to which entries of the table are too old, from that of its first one on; 0: none is. */
+/* Sets *ret_upto to the highest _seq up to which the table's entries have expired, or to 0 if none have. `first` is the
+ * _seq of the table's oldest entry. */
 static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
     int64_t *ret_upto, struct kl_err *err) {
     struct kl__change_record c;
     int64_t id;
     enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
-    *ret_upto = rc == KL_E_NOT_FOUND ? first : 0; /* an erasure wrote it again while its record was swept */
+    /* an entry has no record if an erasure rewrote it while the record was being swept */
+    *ret_upto = rc == KL_E_NOT_FOUND ? first : 0;
     for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
         kl_arena_reset(&s->arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, &s->arena, &c, err));
@@ -178,8 +184,8 @@ static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const 
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Returns KL_OK if a table that the catalog lacks has a cleanup record: a restore is loading it, or the cleanup job
- * will remove its history. Else KL_E_NOT_FOUND. */
+/* Returns KL_OK if a table that is not in the catalog has a cleanup record, which means that a restore is loading it or
+ * that the cleanup job will remove its history. Otherwise returns KL_E_NOT_FOUND. */
 static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t table, struct kl_err *err) {
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
@@ -189,7 +195,8 @@ static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t tabl
     return KL_OK;
 }
 
-/* ret_first: the _seq of the oldest entry that stays; INT64_MAX: none does. */
+/* Deletes a table's expired entries in the reader's scope, or all of them if the table no longer exists and has no
+ * cleanup record. Sets *ret_first to the _seq of the oldest remaining entry, or to INT64_MAX if there is none. */
 static enum kl_rc sweep_table(
     struct sweep *s, struct kl__history_reader *h, uint32_t table, int64_t *ret_first, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table_by_id(h->cat, table);
@@ -215,7 +222,7 @@ static enum kl_rc sweep_table(
     return kl_iter_status(h->entries, err);
 }
 
-/* Removes the keys of all changes below `id` from the index by user, one user after the other. */
+/* Removes the keys of all changes below `id` from the per-user index, one user at a time. */
 static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t id, struct kl_err *err) {
     struct kl_key prefix, from, to, next;
     enum kl_rc rc = KL_OK;
@@ -239,7 +246,8 @@ static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t
     return kl_iter_end(it, rc, err);
 }
 
-/* Those before the change that has the entry `first`. A range ends at the snapshot's last record: others come. */
+/* Deletes the change records before the one that contains the entry `first`, or all records if `first` is INT64_MAX.
+ * The range never extends past the snapshot's last record, because new records are being added concurrently. */
 static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, int64_t first, struct kl_err *err) {
     struct kl_key from, to;
     int64_t id;
@@ -270,13 +278,15 @@ static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, st
     return sweep_records(s, h, oldest, err);
 }
 
+/* Removes the expired history of one scope, reading it at a new snapshot. */
 static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *s = ctx;
     struct kl_engine *e = s->engine;
     struct kl_key prefix;
     KL_TRY(make_room(s, scope->shard, err));
     struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog); /* after the snapshot: a table that it lacks is gone */
+    /* acquired after the snapshot, so a table that is missing here cannot be a new one */
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     h.cat = cat;
     kl_key_partition(&prefix, scope, KL_PAST_ID);
     h.entries = entries_iter(e, &prefix, h.snap);
@@ -300,18 +310,19 @@ void kl__history_sweep(struct kl_engine *e) {
     }
 }
 
-/* ---- an erased user's part in the shared scope ---- */
+/* ---- erasing a user's row versions in the shared scope ---- */
 
 struct erasing {
     struct sweep sweep;
     struct kl_table *table;
     const struct kl_val *owner;
-    struct kl_map unowned; /* _seq of erased versions without an owner */
+    struct kl_map unowned; /* set of the _seq values of erased versions that had no owner */
     struct kl_buf after, value;
 };
 enum owner { OWNER_ERASED, OWNER_NONE, OWNER_OTHER };
 
-/* A value that cannot be read as the column's type any more is nobody's. */
+/* Classifies the owner of a row version. A NULL value, or one that can no longer be read as the column's type, counts
+ * as no owner. */
 static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) {
     struct kl_row_view view;
     struct kl_val v;
@@ -323,7 +334,8 @@ static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) 
     return !has || v.null ? OWNER_NONE : kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
 }
 
-/* From the newest entry to the oldest: versions that had no owner yet go with the row that they became. */
+/* Removes the erased user's row versions from one entry. Entries must be passed from the newest to the oldest, so that
+ * earlier versions without an owner are erased together with the row that they became. */
 static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__history_entry entry;
     struct kl_slice after;
@@ -414,16 +426,17 @@ enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Some notes of one table. */
+/* A batch of erasure notes that belong to one table. */
 struct noted {
     uint32_t table;
-    int64_t last_seq;            /* of the last note; 0: there is none */
-    struct kl_map origins, keys; /* -> _seq of the newest note about the row */
+    int64_t last_seq; /* _seq of the last note in the batch; 0 if the batch is empty */
+    /* a row's origin_seq or encoded primary key -> _seq of the newest note about that row */
+    struct kl_map origins, keys;
     int64_t *tombstones;
     size_t n_tombstones, cap_tombstones;
 };
 
-/* Reads the first notes, as far as they belong to one table. */
+/* Reads up to NOTES_AT_ONCE notes from the start of the iterator, stopping at the first note of another table. */
 static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted *x, struct kl_err *err) {
     kl_iter_seek_first(it);
     for (size_t n = 0; n < NOTES_AT_ONCE && kl_iter_valid(it); n++, kl_iter_next(it)) {
@@ -454,8 +467,8 @@ static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted
     return kl_iter_status(it, err);
 }
 
-/* Empties the entry at the iterator if it concerns a noted row and precedes the note. The entry itself stays, because
- * its record counts it. */
+/* Empties the iterator's current entry if its row has an erasure note with a higher _seq. The entry itself is kept,
+ * because its change record counts it. */
 static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, struct kl_iter *it, struct kl_err *err) {
     struct kl__history_entry entry;
     KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &entry, err));
@@ -481,7 +494,8 @@ static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, s
     return KL_OK;
 }
 
-/* Removes the earlier versions of the noted rows, and then their notes, which the iterator `notes` reads. */
+/* Removes the earlier versions of the rows that have erasure notes, and then deletes those notes through the iterator
+ * `notes`. */
 static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted, struct kl_iter *notes,
     const _Atomic bool *stop, struct kl_err *err) {
     struct erasing x = {0};
@@ -492,7 +506,8 @@ static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted,
     kl__entry_key(&from, &KL__SHARED_SCOPE, noted->table, 1);
     kl__entry_key(&to, &KL__SHARED_SCOPE, noted->table, noted->last_seq);
     struct kl_iter *it = entries_iter(e, &prefix, NULL);
-    x.table = kl_catalog_table(e->o.catalog, noted->table); /* a dropped table loses its history anyway */
+    /* NULL if the table was dropped, in which case its history is removed anyway */
+    x.table = kl_catalog_table(e->o.catalog, noted->table);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
         rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
         rc = rc == KL_OK ? erase_if_noted(&x, noted, it, err) : rc;
@@ -530,9 +545,10 @@ enum kl_rc kl__history_erase_noted(
     return KL_OK;
 }
 
-/* ---- the erased user's name ---- */
+/* ---- erasing the user's name ---- */
 
-/* The record stays, since AS OF needs its time. */
+/* Removes the user's name, token and reason from one change record. The record itself is kept, because AS OF needs its
+ * time. */
 static enum kl_rc erase_record(
     struct sweep *s, struct kl_iter *it, int64_t id, struct kl_slice user, struct kl_err *err) {
     struct kl__change_record c;
@@ -551,7 +567,8 @@ static enum kl_rc erase_record(
     return KL_OK;
 }
 
-/* Removes the user's keys from the index. The records lose the name first, or the keys could be added again. */
+/* Removes the user's keys from the per-user index. The anonymized records are committed first, because the backfill
+ * could otherwise add the keys again. */
 static enum kl_rc erase_index_keys(struct sweep *s, struct kl_slice user, struct kl_err *err) {
     struct kl_key prefix, from, to;
     KL_TRY(commit_batch(s, err));
