@@ -1,14 +1,16 @@
-/* A graph of near neighbours (HNSW) over the vectors of rows.
+/* An HNSW nearest-neighbor graph over the vectors of rows.
  *
- * Rows with equal vectors share a node: the same text gives the same embedding, and nodes at distance 0 would fill
- * each other's lists of neighbours, which cuts the graph into islands. A node's key in the library is the number of its
- * first row in `rows`; the others follow it as a list. Vectors are equal when their hashes of 128 bits are.
+ * Rows with equal vectors share one node. Duplicates are common, because equal text produces equal embeddings. As
+ * separate nodes at distance 0, they would fill each other's neighbor lists and disconnect the graph. A node's key in
+ * the library is the index of its first row in `rows`, and its other rows are linked from that one. Vectors count as
+ * equal if their 128-bit hashes are equal.
  *
- * It is usearch's, the distances are ours (types/distance.c), so that it ranks as a scan does. For cosine it holds
- * vectors of length 1, whose inner product is enough. Rows whose vector is NULL are not in it. They come last: a search
- * that finds fewer rows than it wants leaves the answer to a scan.
+ * usearch implements the graph, but distances come from types/distance.c, so that rows rank the same as in a scan. For
+ * the cosine metric, vectors are normalized, and the inner product is used. Rows with a NULL vector are not indexed.
+ * They sort last, so a search that finds too few rows falls back to a scan.
  *
- * A condition is looked at while the graph is searched. When it lets too few rows pass, a scan is quicker. */
+ * The statement's condition is evaluated during the graph search. If too few rows pass it, the search also falls back
+ * to a scan, which is then faster. */
 #include "engine/index/usearch.h"
 #include "engine/index/vector_internal.h"
 
@@ -18,28 +20,28 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define EF_SEARCH 128 /* candidates that a search considers at least */
-#define SEARCHES 64   /* at once */
+#define EF_SEARCH 128 /* minimum number of candidates that a search considers */
+#define SEARCHES 64   /* maximum number of concurrent searches */
 #define FIRST_ROOM 8192
-#define LOADED 4096 /* rows of a file at once */
+#define LOADED 4096 /* number of rows that are read from a file at a time */
 
-/* In the order in which they came; also in files. */
+/* An indexed row. Rows are stored in insertion order, both in memory and in graph files. */
 struct row {
-    XXH128_hash_t hash; /* of its vector */
+    XXH128_hash_t hash; /* hash of the row's vector */
     int64_t seq;
-    uint64_t next; /* number of another row with this vector, and 1; 0: none */
+    uint64_t next; /* 1-based index of the next row with the same vector, or 0 if there is none */
 };
 
 struct kl__graph {
     void *index;
-    enum kl_metric metric; /* of what it holds */
-    bool unit;             /* vectors are brought to length 1 */
+    enum kl_metric metric; /* metric that is applied to the stored vectors */
+    bool unit;             /* vectors are normalized to length 1 */
     size_t dim;
-    float *scratch; /* of `add` */
+    float *scratch; /* vector buffer for kl__graph_add */
     struct row *rows;
     size_t n_rows, cap_rows;
-    uint64_t *nodes;           /* by hash: number of a node's first row, and 1; 0: free */
-    size_t cap_nodes, n_nodes; /* cap_nodes: a power of two */
+    uint64_t *nodes; /* hash table from vector hash to the 1-based index of the node's first row; 0 marks a free slot */
+    size_t cap_nodes, n_nodes; /* capacity (a power of two) and number of used slots of `nodes` */
 };
 
 enum kl_rc kl__vector_available(struct kl_err *err) { return kl__usearch_load(err); }
@@ -101,7 +103,7 @@ enum kl_rc kl__graph_new(
     return KL_OK;
 }
 
-/* The vector as the graph holds it, in `room`, which is aligned. */
+/* Copies the vector into the aligned buffer `out`, and normalizes it if the metric is cosine. */
 static void take_vector(const struct kl__graph *g, const struct kl_val *v, float *room) {
     memcpy(room, v->s, g->dim * sizeof(float));
     double length = g->unit ? sqrt(-kl_distance(KL_METRIC_DOT, room, room, g->dim)) : 0;
@@ -112,7 +114,7 @@ static void take_vector(const struct kl__graph *g, const struct kl_val *v, float
 
 /* ---- rows and their nodes ---- */
 
-/* The place of the node with this vector, or a free one for it. */
+/* Returns the hash table slot of the node with this vector hash, or the free slot in which to insert it. */
 static uint64_t *find_node(const struct kl__graph *g, XXH128_hash_t hash) {
     size_t at = hash.low64 & (g->cap_nodes - 1);
     while (g->nodes[at] != 0 && !XXH128_isEqual(g->rows[g->nodes[at] - 1].hash, hash)) {
@@ -137,7 +139,7 @@ static void grow_nodes(struct kl__graph *g) {
     free(old);
 }
 
-/* False: it has joined the node of an equal vector. */
+/* Appends a row. Returns true if it needs a new node, and false if it was linked to the node of an equal vector. */
 static bool add_row(struct kl__graph *g, int64_t seq, XXH128_hash_t hash) {
     grow_nodes(g);
     KL_GROW(g->rows, g->cap_rows, g->n_rows + 1);
@@ -189,10 +191,10 @@ struct lookup {
     const float *vector;
     uint64_t *keys;
     float *distances;
-    size_t judged, most; /* rows looked at, and how many may be */
+    size_t judged, most; /* number of rows tested so far, and the limit on that number */
 };
 
-/* Adds the rows of a node that are wanted, up to the limit. */
+/* Appends the accepted rows of a node to `ret`, up to the query's limit. Returns the new number of results. */
 static size_t take_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
     for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->q->limit;
          row = next_row(l->graph, row)) {
@@ -203,7 +205,8 @@ static size_t take_rows(const struct lookup *l, uint64_t node, size_t found, int
     return found;
 }
 
-/* Whether any of its rows is wanted. When too many were judged all nodes pass, so that the search ends. */
+/* Filter callback for usearch that returns true if any row of the node is accepted. Once too many rows have been
+ * tested, it accepts every node, so that the search ends quickly. */
 static int passes(uint64_t node, void *state) {
     struct lookup *l = state;
     const struct row *row = &l->graph->rows[node];
@@ -227,7 +230,8 @@ static enum kl_rc find_selected(struct lookup *l, int64_t *ret) {
     return found == l->q->limit ? KL_OK : KL_E_DECLINED;
 }
 
-/* Some of the nearest may be dead: then it asks for more. */
+/* Searches without a filter. Because some of the nearest rows may be dead, it repeats the search for more nodes, up to
+ * `capacity`. */
 static enum kl_rc find_nearest(struct lookup *l, size_t room, int64_t *ret) {
     const char *why = NULL;
     for (size_t want = KL_MIN(room, l->q->limit + 8);; want = KL_MIN(room, want * 4)) {
@@ -289,7 +293,7 @@ enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl
     return good ? KL_OK : fail(err, "its rows cannot be written");
 }
 
-/* Behind what the library wrote: the rows, then how many. */
+/* Loads the row list, which follows the library's data in the file and is itself followed by the row count. */
 static bool load_rows(struct kl__graph *g, const char *path, uint64_t bytes) {
     uint64_t n = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);

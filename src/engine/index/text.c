@@ -1,22 +1,22 @@
-/* Text indexes: for each word the rows that have it, as lists of _seq in blocks.
+/* Full-text indexes. For each word, the index stores the rows that contain it as a posting list of _seq values, split
+ * into blocks. The entries in KL_CF_IDX are:
  *
- *   idx   scope | index id | 1 | word | 0 | first _seq  -> the _seq of rows with the word, rising, each by its distance
- *   idx   scope | index id | 2 | as written | 0         -> the word of a text that is written so, where it is another:
- *                                                          settings -> set
- *   idx   scope | index id | 0                          -> u8 3, varint last _seq that the index knows, rows that were
- *                                                          added, and how many will be when the live ones are counted
+ *   scope | index id | 1 | word | 0 | first _seq  -> ascending, delta-encoded _seq of the rows with the word
+ *   scope | index id | 2 | written form | 0       -> the stem of that form, if it differs (settings -> set)
+ *   scope | index id | 0                          -> version u8 (3), then varints: the last indexed _seq, the number
+ *                                                    of rows added, and the number at which to count the live rows
  *
- * Words are stems. One with an accent is there twice, also without (text/text.h). Of an index with another version
- * everything is added again; what it had stays true.
+ * Indexed words are stems. A word with accents is indexed both with and without them (text/text.h). If the stored
+ * version differs, all rows are added again, and the existing entries remain valid.
  *
- * A write does nothing here: an index knows the rows of its partition up to a _seq, and a search looks at those after
- * it itself. When it had to look at many, the rows are added in the pool: read at a snapshot, their words collected,
- * and the blocks handed to the writer of the shard, which puts them between the commands of everybody else and refuses
- * them once the index was dropped or the user erased.
+ * Writes do not update the index. It covers a partition's rows up to some _seq, and a search scans the later rows
+ * itself. If there are many of those, a task in the query pool reads them from a snapshot, collects their words, and
+ * sends the blocks to the shard's writer thread. That thread interleaves them with other commands, and rejects them if
+ * the index was dropped or the user was erased.
  *
- * That a version of a row has a word stays true, so an addition that was interrupted does no harm: it is made again,
- * and a _seq may then be in two blocks. Of a row that is gone, the search finds nothing to read. When most rows that
- * were added are gone, the index is built anew. */
+ * Row versions are immutable, so a posting never becomes wrong. An interrupted extension is simply repeated, and a _seq
+ * may then appear in two blocks. Searches ignore the postings of deleted rows, and the index is rebuilt when most of
+ * its rows have been deleted. */
 #include "engine/index/text.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/ask.h"
@@ -25,20 +25,21 @@
 
 #define TARGET "index"
 #define VERSION 3
-#define WORD 1 /* kinds of entries */
+#define WORD 1 /* WORD and WRITTEN are the key bytes that identify the kind of an entry */
 #define WRITTEN 2
-#define TAIL_ROWS 256 /* a search that had to look at more wants them in the index */
+#define TAIL_ROWS 256 /* a search that finds this many unindexed rows triggers an extension */
 #define BLOCK_BYTES 4096
-#define ROWS_MAX 50000 /* of one addition */
+#define ROWS_MAX 50000 /* maximum rows added in one extension step */
 #define WORDS_MAX ((size_t)48 << 20)
-#define WORD_BYTES 100    /* of a word that is new, in the map */
-#define FIRST_COUNT 10000 /* rows: a small index may hold what is gone */
-#define PUTS_MAX 512      /* of one command */
+#define WORD_BYTES 100    /* estimated memory for each distinct word in the maps */
+#define FIRST_COUNT 10000 /* minimum rows added before live rows are counted; a small index may keep its dead rows */
+#define PUTS_MAX 512      /* maximum entries written by one writer command */
 #define PUTS_BYTES ((size_t)256 << 10)
-#define AT_ONCE 4                    /* partitions that are extended */
-#define NOTE_MS 100                  /* between two wishes to the leader: the next search has it again */
-#define LOOP_BLOCKS 16               /* that a search may read on a loop */
-#define SORT_IDS ((size_t)256 << 10) /* rows that a beginning finds, before those are looked for that stand twice */
+#define AT_ONCE 4 /* maximum number of partitions that are extended concurrently */
+/* minimum interval between extension requests to the leader; a later search repeats a dropped request */
+#define NOTE_MS 100
+#define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop */
+#define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
 
 /* ---- keys ---- */
 
@@ -46,7 +47,8 @@ static void state_key(struct kl_key *k, const struct kl_scope *scope, uint32_t i
     kl_key_index(k, scope, index, kl_slice("\0", 1), 0);
 }
 
-/* kind: WORD, or WRITTEN. whole: the word ends here; else the key is where all that begin so do. */
+/* Builds the key of a WORD or WRITTEN entry. If `whole` is false, the terminator is omitted, so the key is a prefix of
+ * all words that start with `word`. */
 static void word_key(struct kl_key *k, const struct kl_scope *scope, uint32_t index, char kind, struct kl_slice word,
     bool whole, int64_t seq) {
     char encoded[KL_TEXT_STEM_BYTES + 2] = {kind};
@@ -58,10 +60,13 @@ static void word_key(struct kl_key *k, const struct kl_scope *scope, uint32_t in
 /* ---- reading ---- */
 
 struct state {
-    int64_t upto;                /* 0: nothing is indexed yet, or by another version */
-    uint64_t added, count_again; /* rows */
+    int64_t upto; /* last indexed _seq; 0 if the index is empty or has a different format version */
+    /* number of rows added, and the value of `added` at which live rows are next counted */
+    uint64_t added, count_again;
 };
 
+/* Reads the index's state record. Returns a zeroed state if the record is missing, malformed or has a different
+ * version. */
 static enum kl_rc read_state(struct kl_store *store, struct kl_snapshot *snap, const struct kl_scope *scope,
     uint32_t index, struct state *ret, struct kl_err *err) {
     struct kl_key k;
@@ -132,7 +137,8 @@ static bool add_block(struct ids *ids, struct kl_slice block, int64_t upto) {
     return !r.failed;
 }
 
-/* A row is there once for each of its words that begin so, but takes room once. */
+/* Adds the row ids from all blocks of the iterator to `ids`, sorted and deduplicated. A prefix search finds a row once
+ * for each matching word, so duplicates are also removed periodically to limit memory use. */
 static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *ids, struct kl_err *err) {
     size_t room = SORT_IDS;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -163,7 +169,8 @@ static enum kl_rc add_rows_of(struct lookup *l, struct kl_slice stem, bool whole
     return rc;
 }
 
-/* Stems that do not begin as their words do: "sett" is no beginning of "set". */
+/* Adds the rows of words whose written form starts with the prefix although their stem does not. For example, the
+ * prefix "sett" matches "settings", whose stem is "set". */
 static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, struct ids *ids, struct kl_err *err) {
     struct kl_map seen;
     struct kl_key k;
@@ -187,6 +194,8 @@ static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, st
     return kl_iter_end(it, rc, err);
 }
 
+/* Callback for kl_text_candidates that returns the sorted ids of the rows that contain a word or prefix. The result is
+ * allocated in the arena. */
 static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part part, struct kl_arena *arena,
     struct kl_text_set *ret, struct kl_err *err) {
     struct lookup *l = ctx;
@@ -208,8 +217,8 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 
 struct kl__text_indexing {
     pthread_mutex_t lock;
-    const struct extension *under_way[AT_ONCE]; /* guarded by lock */
-    _Atomic int64_t noted_ms;                   /* when the leader was last asked to extend one */
+    const struct extension *under_way[AT_ONCE]; /* the running extensions; protected by lock */
+    _Atomic int64_t noted_ms;                   /* time of the last extension request to the leader */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -226,35 +235,36 @@ void kl__text_indexing_free(struct kl__text_indexing *x) {
 }
 
 struct posting {
-    uint32_t row, next; /* next: of the same word; 0: none */
+    uint32_t row, next; /* index into `rows`, and index of the word's next posting (0 if there is none) */
 };
 struct word {
-    struct kl_slice stem; /* when all are collected; of by_stem */
-    uint32_t first, last; /* postings */
+    struct kl_slice stem; /* set after all words are collected; points into the by_stem map */
+    uint32_t first, last; /* indexes of the word's first and last postings */
 };
 struct put {
     struct kl_slice key, value;
 };
 
-/* Rows of one partition on their way into its index. */
+/* A task that adds the unindexed rows of one partition to its text index. */
 struct extension {
     struct kl_turn turn;
     struct kl_engine *engine;
-    struct kl_table *table; /* counted */
+    struct kl_table *table; /* the table definition; holds a reference */
     uint32_t index;
     struct kl_scope scope;
     char user[KL_USER_ID_MAX];
     int64_t since_ns;
     struct state state;
     struct kl_snapshot *snap;
-    /* of one addition */
-    int64_t upto; /* the _seq that the index knows after it */
+    /* state of the current extension step */
+    int64_t upto; /* last _seq that the index will cover after this step */
     struct kl_arena arena;
-    struct kl_map by_stem;    /* -> its number among words, from 1 */
-    struct kl_map by_written; /* what is written in another way than its stem: the same */
+    struct kl_map by_stem; /* maps a stem to its 1-based index in `words` */
+    /* maps a written form that differs from its stem to the stem's 1-based index in `words` */
+    struct kl_map by_written;
     struct word *words;
     size_t n_words, cap_words;
-    struct posting *postings; /* the first is not used */
+    struct posting *postings; /* all postings; element 0 is unused, so that 0 can end a list */
     size_t n_postings, cap_postings;
     int64_t *rows;
     size_t n_rows, cap_rows;
@@ -318,7 +328,7 @@ static bool is_full(const struct extension *x) {
            x->n_postings * sizeof(*x->postings) + (x->n_words + x->by_written.count) * WORD_BYTES > WORDS_MAX;
 }
 
-/* The words of the rows after x->state.upto, as many as one addition takes. */
+/* Reads the rows after x->state.upto and collects their words, up to the limits of one extension step. */
 static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     int16_t slots[1 + KL_INDEX_COLS_MAX] = {KL_COL_SEQ};
     struct kl_val row[KL_LEN(slots)];
@@ -352,7 +362,7 @@ static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     return rc == KL_E_END ? kl__newest_seq(&p, &x->upto, &x->err) : rc;
 }
 
-/* ---- handing blocks to the writer ---- */
+/* ---- sending blocks to the writer thread ---- */
 
 static enum kl_rc apply_puts(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(c, struct kl__awaited, cmd), struct extension, command);
@@ -385,8 +395,8 @@ static enum kl_rc put(struct extension *x, const struct kl_key *key, struct kl_s
     return x->n_puts == PUTS_MAX || x->put_bytes >= PUTS_BYTES ? send_puts(x) : KL_OK;
 }
 
-/* The word's last block, which grows until it is full. Without one: *ret_first is 0. What an interrupted addition has
- * left in it goes. */
+/* Copies the word's last block into `ret`, so that new postings can be appended to it. Omits postings that an
+ * interrupted extension left behind. Sets *ret_first to 0 if there is no block or the last one is full. */
 static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_slice word, struct kl_buf *ret,
     int64_t *ret_first, int64_t *ret_last) {
     struct kl_key all, after;
@@ -415,6 +425,8 @@ static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_
     return r.failed ? kl_fail(&x->err, KL_E_CORRUPT, "a block of a text index is damaged") : KL_OK;
 }
 
+/* Appends a word's new postings to its last block, starting a new block whenever one is full, and queues the blocks for
+ * writing. */
 static enum kl_rc put_word(
     struct extension *x, struct kl_iter *it, struct kl_slice word, uint32_t posting, struct kl_buf *block) {
     struct kl_key key;
@@ -436,7 +448,7 @@ static enum kl_rc put_word(
     return put(x, &key, kl_buf_view(block));
 }
 
-/* Most are there already. */
+/* Queues the entry that maps a written form to its stem, unless it already exists, which is the common case. */
 static enum kl_rc put_written(struct extension *x, struct kl_slice written, struct kl_slice stem) {
     struct kl_key key;
     struct kl_pinned known;
@@ -461,6 +473,7 @@ static enum kl_rc put_state(struct extension *x, struct kl_buf *tmp) {
     return x->n_puts ? send_puts(x) : KL_OK;
 }
 
+/* Writes the collected postings, the written forms and the new state record through the writer thread. */
 static enum kl_rc put_all(struct extension *x) {
     struct kl_key prefix;
     struct kl_buf block = {0};
@@ -478,14 +491,15 @@ static enum kl_rc put_all(struct extension *x) {
     for (size_t at = 0; rc == KL_OK && (e = kl_map_next(&x->by_written, &at)) != NULL;) {
         rc = put_written(x, kl_slice(e->key, e->key_len), x->words[(uintptr_t)e->value - 1].stem);
     }
-    rc = rc == KL_OK ? put_state(x, &block) : rc; /* last: until then the rows count as not added */
+    rc = rc == KL_OK ? put_state(x, &block) : rc; /* written last, because it marks the rows as indexed */
     kl_buf_deinit(&block);
     return rc;
 }
 
-/* ---- in the pool ---- */
+/* ---- the extension task in the query pool ---- */
 
-/* The newest definition: rows of the snapshot were written under it, or an older one. */
+/* Switches to the newest table definition, which can decode every row in the snapshot. Returns the index, or NULL if it
+ * has been dropped. */
 static const struct kl_index *refresh_table(struct extension *x) {
     struct kl_table *t = kl_catalog_table(x->engine->o.catalog, x->table->id);
     if (t) {
@@ -495,7 +509,8 @@ static const struct kl_index *refresh_table(struct extension *x) {
     return t ? kl_table_index(t, x->index) : NULL;
 }
 
-/* Begins again when most of what was added is gone. All goes at once: a search sees the whole of it, or nothing. */
+/* Clears the index so that it is rebuilt, if most of the indexed rows have been deleted. The entries are removed
+ * atomically, so a search sees either the complete old index or an empty one. */
 static enum kl_rc forget_dead(struct extension *x) {
     uint64_t live;
     if (x->state.upto == 0 || x->state.added < x->state.count_again) {
@@ -515,6 +530,7 @@ static enum kl_rc forget_dead(struct extension *x) {
     return kl__remove_partition(x->engine, KL_CF_IDX, &x->scope, x->index, &x->err);
 }
 
+/* Unregisters the extension and frees it. */
 static void extension_free(struct extension *x) {
     struct kl__text_indexing *all = x->engine->text_indexing;
     pthread_mutex_lock(&all->lock);
@@ -532,6 +548,7 @@ static void extension_free(struct extension *x) {
     free(x);
 }
 
+/* Runs one extension step in the query pool. Posts the task again if more rows may remain, and otherwise frees it. */
 static void run(struct kl_task *t) {
     struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_turn, task), struct extension, turn);
     struct kl_store *store = x->engine->o.store;
@@ -555,7 +572,8 @@ static void run(struct kl_task *t) {
         more = x->n_rows >= TAIL_ROWS;
     }
     kl_snapshot_release(store, x->snap);
-    if (rc == KL_OK && more && kl_pool_post_turn(x->engine->pool, &x->turn) == KL_OK) { /* queries come in between */
+    if (rc == KL_OK && more && kl_pool_post_turn(x->engine->pool, &x->turn) == KL_OK) {
+        /* lets queries run between steps */
         return;
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN) {
@@ -568,7 +586,8 @@ static bool is_same(const struct extension *x, const struct extension *y) {
     return x->index == y->index && kl_slice_eq(x->scope.user, y->scope.user);
 }
 
-/* False: it is being extended already, or enough others are. */
+/* Registers an extension as running. Returns false if the same index partition is already being extended, or if the
+ * concurrency limit is reached. */
 static bool enter(struct kl__text_indexing *all, const struct extension *x) {
     size_t room = AT_ONCE;
     bool busy = false;
@@ -584,6 +603,8 @@ static bool enter(struct kl__text_indexing *all, const struct extension *x) {
     return room < AT_ONCE && !busy;
 }
 
+/* Posts a task that extends the partition's index. Does nothing if the task cannot be registered or the pool rejects
+ * it. */
 static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index) {
     struct extension *x = kl_xcalloc(1, sizeof(*x));
     x->turn = (struct kl_turn){.task.run = run, .owner = kl_slice_hash(scope->user)};
@@ -603,7 +624,7 @@ static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scop
     }
 }
 
-/* ---- in a cluster the leader does it: table u32 | index u32 | s user ---- */
+/* ---- extension requests from followers to the leader: table u32 | index u32 | length-prefixed user ---- */
 
 static void ask_to_extend(struct kl_engine *e, const struct kl_table *t, struct kl_slice user, uint32_t index) {
     char room[KL_USER_ID_MAX + 16];
@@ -618,6 +639,8 @@ static void ask_to_extend(struct kl_engine *e, const struct kl_table *t, struct 
     }
 }
 
+/* Handles a follower's request by starting an extension, if this node is the leader and the request names a valid text
+ * index. */
 static enum kl_rc take_note(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -665,7 +688,8 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_text_set set = {0};
     struct state state;
     bool any = false;
-    /* A transaction that only reads has asked for all its statements. */
+    /* A scan without a view belongs to a read-only transaction, which has already validated the plans of all its
+     * statements. */
     KL_TRY(scan->view ? kl__index_still_ready(e, scan->table->id, l.index) : KL_OK);
     KL_TRY(read_state(e->o.store, scan->snap, &l.scope, l.index, &state, err));
     l.upto = state.upto;

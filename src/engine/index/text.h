@@ -1,21 +1,25 @@
-/* Text indexes: which rows of a partition have which words. */
+/* Full-text indexes, which map each word to the rows of a partition that contain it. */
 #ifndef KL_ENGINE_INDEX_TEXT_H
 #define KL_ENGINE_INDEX_TEXT_H
 
 #include "engine/scan/scan.h"
 #include "text/text.h"
 
-struct kl__text_indexing; /* of an engine: the partitions whose indexes are being extended */
+struct kl__text_indexing; /* an engine's set of text indexes that are currently being extended */
+/* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
 struct kl__text_indexing *kl__text_indexing_new(void);
-void kl__text_indexing_free(struct kl__text_indexing *x); /* accepts NULL; the pool has stopped */
-extern const struct kl_peer_source kl__text_notes; /* a search at a server that does not lead has met many new rows */
+/* Frees the text indexing state after the query pool has stopped. Accepts NULL. */
+void kl__text_indexing_free(struct kl__text_indexing *x);
+/* Handles a follower's request to extend a text index, which it sends when a search finds many unindexed rows. */
+extern const struct kl_peer_source kl__text_notes;
 
-/* Rows of scan->table that may answer a search, by its index: those that it names, rising, and all that it does not
- * know yet. scan->snap is needed. When there are many of the latter, the index is extended in the pool.
- * KL_E_NOT_FOUND: the index cannot tell, since the query asks for no word. KL_E_STALE_PLAN: the index is gone. */
+/* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
+ * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap. If many rows are not indexed,
+ * schedules an extension of the index in the query pool. Returns KL_E_NOT_FOUND if the index cannot help because the
+ * query requires no word, and KL_E_STALE_PLAN if the index has been dropped. */
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err);
-/* The same rows as a source, for path->search. */
+/* Opens a source over the rows that kl__text_find returns for path->search. The caller closes it. */
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 

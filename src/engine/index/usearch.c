@@ -1,4 +1,5 @@
-/* $KALAMDB_USEARCH_LIBRARY, else the loader's own search, which begins with the program's RUNPATH. Never unloaded. */
+/* Loads the usearch library from $KALAMDB_USEARCH_LIBRARY, or else from the dynamic loader's search path, which starts
+ * with the program's RUNPATH. The library is never unloaded. */
 #include "engine/index/usearch.h"
 
 #include <dlfcn.h>
@@ -11,15 +12,16 @@
 struct kl_usearch kl_usearch;
 
 static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
-/* guarded by load_lock */
+/* protected by load_lock */
 static bool tried;
-static struct kl_err failure; /* of the first time, which is the only one */
+static struct kl_err failure; /* result of the first and only attempt to load the library */
 
 static void fail(struct kl_err *err, const char *why) {
     kl_fail(err, KL_E_INTERNAL, "vector indexes are not available: %s", why != NULL ? why : "no reason given");
     kl_err_hint(err, "run scripts/setup.sh, or set KALAMDB_USEARCH_LIBRARY to the path of libusearch.so");
 }
 
+/* Opens the library, checks its version, and resolves its functions into kl_usearch. Sets `err` on failure. */
 static void load_once(struct kl_err *err) {
     const char *override = secure_getenv("KALAMDB_USEARCH_LIBRARY");
     bool given = override != NULL && *override != '\0';

@@ -1,5 +1,6 @@
-/* The graph library, loaded at first use as DuckDB is: a server without vector indexes has none of it in memory. Its C
- * functions as scripts/usearch pins them; only graph.c uses them. */
+/* Bindings for the usearch vector graph library. Like DuckDB, it is loaded on first use, so it takes no memory in a
+ * server without vector indexes. The declarations match the version that scripts/usearch pins. Only graph.c uses
+ * them. */
 #ifndef KL_ENGINE_INDEX_USEARCH_H
 #define KL_ENGINE_INDEX_USEARCH_H
 
@@ -10,9 +11,9 @@
 #include <stdint.h>
 
 struct kl_usearch_options {
-    int metric_kind; /* KL_USEARCH_COS; another function takes its place at once */
+    int metric_kind; /* always KL_USEARCH_COS; graph.c immediately replaces the metric with its own function */
     float (*metric)(const void *a, const void *b);
-    int scalar_kind; /* KL_USEARCH_F32 */
+    int scalar_kind; /* always KL_USEARCH_F32 */
     size_t dimensions, connectivity, expansion_add, expansion_search;
     bool multi;
 };
@@ -21,7 +22,8 @@ struct kl_usearch_options {
 typedef float kl_usearch_metric(const void *a, const void *b, void *state);
 typedef int kl_usearch_filter(uint64_t key, void *state);
 
-/* X(name, result, arguments): each has an error text as its last argument, NULL on success. */
+/* Lists the library's functions as X(name, result, arguments). The last argument of each receives an error message,
+ * which stays NULL on success. */
 #define KL_USEARCH_FUNCTIONS(X)                                                                                        \
     X(init, void *, (struct kl_usearch_options *, const char **))                                                      \
     X(free, void, (void *, const char **))                                                                             \
@@ -47,7 +49,8 @@ struct kl_usearch {
 #undef X
 };
 extern struct kl_usearch kl_usearch;
-/* Before anything else. Any thread. */
+/* Loads the library on the first call and fills kl_usearch. Must succeed before any library function is used. Returns
+ * KL_E_INTERNAL if the library is unavailable. May be called from any thread. */
 enum kl_rc kl__usearch_load(struct kl_err *err);
 
 #endif

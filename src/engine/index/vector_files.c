@@ -1,12 +1,12 @@
-/* What a vector index leaves on disk:
+/* Saves and loads the files of vector indexes. The path and the layout of a file are:
  *
- *   <data>/vectors/<index id, 8 hex digits>-<XXH3 of the user, 16>
+ *   <data>/vectors/<index id, 8 hex digits>-<XXH3 of the user, 16 hex digits>
  *
- *   the graph | user | foot: u64 watermark | u64 rows | u64 bytes of the graph | u32 index id
- *   | u32 bytes of the user | u64 XXH3 of everything before | "KLGRAPH2"
+ *   graph | user | footer: u64 watermark | u64 rows | u64 graph size | u32 index id
+ *   | u32 user length | u64 XXH3 of all preceding bytes | "KLGRAPH2"
  *
- * in the machine's byte order: a file never leaves it. It is written under another name and renamed, without a sync:
- * after a crash the checksum says whether all of it is there. */
+ * Numbers use the native byte order, because a file never leaves its machine. A file is written under a temporary name
+ * and then renamed, without fsync. After a crash, the checksum shows whether it is complete. */
 #include "engine/index/vector_internal.h"
 
 #include <dirent.h>
@@ -19,7 +19,7 @@
 #include <xxhash.h>
 
 #define TARGET "index"
-#define MAGIC "KLGRAPH2" /* 1 had a node for each row */
+#define MAGIC "KLGRAPH2" /* format 1 had a separate node for each row */
 #define PATH_BYTES 4096
 
 struct foot {
@@ -43,7 +43,7 @@ static bool path_of(const struct kl__vector_file *f, char out[PATH_BYTES]) {
     return n > 0;
 }
 
-/* Of the first `len` bytes. */
+/* Computes the XXH3 checksum of the file's first `len` bytes. Returns false on failure. */
 static bool sum_of(int fd, uint64_t len, uint64_t *ret) {
     size_t room = (size_t)1 << 20;
     char *bytes = kl_xmalloc(room);
@@ -72,7 +72,7 @@ bool kl__vector_write(int fd, const void *bytes, size_t len) {
     return true;
 }
 
-/* Behind the graph. */
+/* Appends the user and the footer to a file that contains the graph. Returns false on failure. */
 static bool write_foot(const char *path, const struct kl__vector_file *f, const struct kl__vector_mark *mark) {
     struct stat st;
     int fd = open(path, O_RDWR | O_APPEND | O_CLOEXEC);
@@ -107,13 +107,16 @@ void kl__vector_file_save(
     if (!good) {
         unlink(temporary);
     }
-    if (*f->gone) { /* who removes it sets that first: whatever came in between goes here */
+    if (*f->gone) {
+        /* The flag is set before a dropped graph's files are deleted. Checking it after the rename removes a file that
+         * the deletion missed. */
         unlink(path);
     } else if (!good) {
         kl_log_warn(TARGET, "a vector index was not saved: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));
     }
 }
 
+/* Reads the footer, and returns true if its magic, index id, user, sizes and checksum are all valid. */
 static bool read_foot(int fd, const struct kl__vector_file *f, struct foot *ret) {
     struct stat st;
     uint64_t sum;
@@ -152,7 +155,7 @@ enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__grap
     return KL_OK;
 }
 
-/* Files whose name has `text` at `at`. */
+/* Deletes the graph files whose name contains `text` at offset `at`. */
 static void remove_files(struct kl_engine *e, size_t at, const char *text) {
     char folder[PATH_BYTES];
     DIR *dir = folder_of(e, folder) ? opendir(folder) : NULL;

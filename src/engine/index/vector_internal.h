@@ -1,4 +1,4 @@
-/* What the files of vector indexes share; see vector.h. */
+/* Internal declarations shared by the vector index files; see vector.h. */
 #ifndef KL_ENGINE_INDEX_VECTOR_INTERNAL_H
 #define KL_ENGINE_INDEX_VECTOR_INTERNAL_H
 
@@ -7,36 +7,43 @@
 
 /* ---- graph.c: one graph ---- */
 struct kl__graph;
+/* Creates an empty graph with the index's dimensions, metric and parameters. Free it with kl__graph_free. */
 enum kl_rc kl__graph_new(
     const struct kl_table *t, const struct kl_index *ix, struct kl__graph **ret, struct kl_err *err);
-void kl__graph_free(struct kl__graph *g); /* accepts NULL */
-/* One more row. Nobody else uses the graph meanwhile. */
+void kl__graph_free(struct kl__graph *g); /* Frees the graph. Accepts NULL. */
+/* Adds a row's vector to the graph, and ignores a NULL vector. The caller must have exclusive access to the graph. */
 enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err);
 struct kl__graph_query {
-    struct kl_val value; /* an EMBEDDING */
-    size_t limit;        /* so many rows are wanted */
-    /* Whether the row lives, and meets the statement's condition. */
+    struct kl_val value; /* the EMBEDDING value to search for */
+    size_t limit;        /* number of rows to find */
+    /* Callback that returns true if the row is live and meets the statement's condition. */
     bool (*wants)(void *ctx, int64_t seq);
     void *ctx;
-    bool selective; /* there is a condition: most rows may not be wanted */
+    bool selective; /* the statement has a condition, so the callback may reject most rows */
 };
-/* The nearest rows that are wanted, `limit` of them in ret_seqs. Many threads at once. KL_E_DECLINED: there are not so
- * many, or a scan is as quick. */
+/* Finds the q->limit nearest rows that the callback accepts, and stores their _seq values in ret_seqs. Several threads
+ * may search concurrently. Returns KL_E_DECLINED if too few rows are found or a scan would be just as fast. */
 enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs);
-size_t kl__graph_bytes(const struct kl__graph *g); /* accepts NULL */
-/* load: from the first `bytes` of a file, into a new one, which is of no use when that fails. Neither beside `add`. */
+size_t kl__graph_bytes(const struct kl__graph *g); /* Returns the graph's memory usage in bytes, or 0 for NULL. */
+/* Writes the graph to a file. Must not run concurrently with kl__graph_add. */
 enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl_err *err);
+/* Loads a newly created graph from the first `bytes` bytes of a file. On failure, the graph can only be freed. Must not
+ * run concurrently with kl__graph_add. */
 enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes, struct kl_err *err);
 
-/* ---- vector_parts.c: the graph of a partition, as a search holds it: nobody adds to it meanwhile ---- */
+/* ---- vector_parts.c: access to a partition's graph during a search ---- */
 struct kl__vector_part;
-/* NULL: there is none, or none that goes for the moment of scan->view. */
+/* Locks the partition's graph for reading, which blocks additions until kl__vector_let_go. Returns NULL if there is no
+ * graph, or if the graph is newer than the snapshot in scan->view. */
 struct kl__vector_part *kl__vector_hold(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
+/* Returns the graph and the watermark of an acquired partition. The graph is valid until the partition is released. */
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);
-/* Before the tail is read. dead: how many of the candidates no longer live. */
+/* Unlocks and releases the graph; call this before reading the tail. `found` is the number of candidates examined, and
+ * `dead` is how many of them were no longer live. */
 void kl__vector_let_go(struct kl__vector_part *p, size_t found, size_t dead);
-#define TAIL_ROWS 300 /* that a search may meet before the graph is extended */
-/* A search has read so many rows that the graph did not know: it is made or extended when they were many. */
+#define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers an extension of the graph */
+/* Reports that a search has read `rows` rows that the graph did not cover. Schedules a task to build or extend the
+ * graph if that number is large, or to rebuild it if most of its candidates are dead. */
 void kl__vector_read(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows);
 
 /* ---- vector_files.c ---- */
@@ -48,15 +55,20 @@ struct kl__vector_file {
     struct kl_engine *engine;
     uint32_t index;
     struct kl_slice user;
-    const _Atomic bool *gone; /* nothing is to stay of it */
+    const _Atomic bool *gone; /* set when the graph has been dropped, in which case no file may remain */
 };
-/* Failures are logged: a graph without a file is built anew. */
+/* Saves the graph and its watermark to its file. Failures are only logged, because a graph without a file can be
+ * rebuilt. */
 void kl__vector_file_save(
     const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_mark *mark);
-/* KL_E_NOT_FOUND: there is none that can be used, and g may have taken in a part of one. */
+/* Loads the graph and its watermark from its file. Returns KL_E_NOT_FOUND if there is no usable file, in which case `g`
+ * may be partially loaded and must be discarded. */
 enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_mark *ret);
-bool kl__vector_write(int fd, const void *bytes, size_t len); /* all of them; to such a file */
+/* Writes all `len` bytes to a graph file. Returns false on an error. */
+bool kl__vector_write(int fd, const void *bytes, size_t len);
+/* Deletes the graph files of an index for all partitions. */
 void kl__vector_files_drop(struct kl_engine *e, uint32_t index);
+/* Deletes the graph files of a user for all indexes. */
 void kl__vector_files_erase(struct kl_engine *e, struct kl_slice user);
 
 #endif

@@ -1,31 +1,33 @@
-/* The graphs of partitions: which there are, and how they follow the rows.
+/* Tracks the vector graphs of partitions and keeps them up to date with the rows.
  *
- * A partition's graph comes into being when a search has read many rows for want of one, or with CREATE INDEX. It is
- * extended by one task at a time, in the query pool, for some milliseconds a turn: rows after the watermark are read at
- * a snapshot and added, each under the write lock. Searches hold the read lock while they are inside.
+ * A partition's graph is created by CREATE INDEX, or after a search had to read many rows without one. One task at a
+ * time extends it in the query pool, in time slices of some milliseconds. The task reads the rows after the watermark
+ * from a snapshot, and adds each one under the write lock. Searches hold the read lock while they traverse the graph.
  *
- * A search may look at an older moment than the graph knows. A row that was replaced between the two is neither in the
- * graph (it was dead when its turn came) nor in the tail. So the graph says since when it is as it is, and a search
- * that began earlier reads all rows.
+ * A search may use an older snapshot than the graph. A row that was replaced between the two snapshots is then neither
+ * in the graph, because it was already dead when the graph was extended, nor in the tail. Each graph therefore records
+ * when it was last extended, and a search that began earlier scans all rows.
  *
- * Memory: a budget for all; the one that was not used for the longest goes, its file stays. One that is larger than the
- * budget is given up until the next start.
+ * All graphs share one memory budget. The least recently used graph is evicted, but its file is kept. A graph that
+ * exceeds the whole budget is disabled until the next restart.
  *
- * Locks: vectors.lock, then a part's. */
+ * The lock order is vectors.lock, then a part's lock. */
 #include "engine/index/vector_internal.h"
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
 
 #define TARGET "index"
-#define MIN_ROWS 4000 /* in a smaller partition a scan is as quick */
+#define MIN_ROWS 4000 /* minimum partition size for a graph; below it, a scan is just as fast */
 #define TURN_NS 50000000
-#define LEFT_NS 10000000000 /* of a statement's time: what CREATE INDEX has not added by then follows in the pool */
+/* CREATE INDEX stops building this long before its deadline, and the query pool adds the remaining rows */
+#define LEFT_NS 10000000000
 #define BATCH_ROWS 256
 #define ROW_BYTES ((size_t)64 << 20)
-#define SEEN_ENOUGH 1000 /* candidates, before their share of dead ones says anything */
+/* minimum number of examined candidates before the fraction of dead ones can trigger a rebuild */
+#define SEEN_ENOUGH 1000
 
-/* A graph as far as it is built. */
+/* A graph and the progress of its construction. */
 struct built {
     struct kl__graph *graph;
     int64_t watermark, since_ns;
@@ -35,26 +37,26 @@ struct built {
 struct kl__vector_part {
     _Atomic uint32_t refs;
     uint32_t table, index;
-    struct kl_scope scope; /* its user's bytes are behind the struct */
-    pthread_rwlock_t lock; /* of `now` */
+    struct kl_scope scope; /* the partition's scope; the user's bytes are allocated after this struct */
+    pthread_rwlock_t lock; /* protects `current` */
     struct built now;
-    struct built next; /* while it is built anew: the task's */
+    struct built next; /* the replacement graph during a rebuild; used only by the extension task */
     _Atomic size_t found, dead;
-    _Atomic bool gone; /* out of the map; written with vectors.lock */
-    /* guarded by vectors.lock */
+    _Atomic bool gone; /* the part was removed from the map; written under vectors.lock */
+    /* protected by vectors.lock */
     bool busy, too_large;
     size_t bytes;
     uint64_t used_at;
-    /* the task's */
+    /* used only by the extension task */
     struct kl_turn turn;
     struct kl_engine *engine;
     size_t saved_rows;
-    bool looked; /* for its file */
+    bool looked; /* loading the graph from its file has been attempted */
 };
 
 struct kl__vectors {
     pthread_mutex_t lock;
-    struct kl_map parts; /* by index id and user */
+    struct kl_map parts; /* the parts, keyed by index id and user */
     size_t bytes, max_bytes;
     uint64_t clock;
 };
@@ -70,7 +72,7 @@ static void unref(struct kl__vector_part *p) {
     }
 }
 
-/* Key of the map: the index's id, then the user. */
+/* Builds in `out`, and returns, the map key, which is the index id followed by the user. */
 static struct kl_slice key_of(uint32_t index, struct kl_slice user, struct kl_buf *out) {
     kl_buf_le32(out, index);
     kl_buf_append(out, user.ptr, user.len);
@@ -84,6 +86,8 @@ static struct kl__vector_part *find_part(struct kl__vectors *x, uint32_t index, 
     return p;
 }
 
+/* Creates a part without a graph and adds it to the map, which owns its first reference. The caller holds
+ * vectors.lock. */
 static struct kl__vector_part *enter_part(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
     struct kl__vector_part *p = kl_xcalloc(1, sizeof(*p) + scope->user.len);
@@ -105,7 +109,7 @@ static struct kl__vector_part *enter_part(
     return p;
 }
 
-/* vectors.lock is held. */
+/* Removes a part from the map and releases the map's reference. The caller holds vectors.lock. */
 static void drop_part(struct kl__vectors *x, struct kl__vector_part *p) {
     struct kl_buf key = {0};
     kl_map_del(&x->parts, key_of(p->index, p->scope.user, &key));
@@ -128,7 +132,8 @@ static struct kl__vector_part *oldest_part(struct kl__vectors *x) {
     return found;
 }
 
-/* What the task has used. False: there is no room for it. */
+/* Updates the part's memory usage, and evicts the least recently used graphs to stay within the budget. Returns false
+ * if this part alone exceeds the budget. */
 static bool count_bytes(struct kl__vectors *x, struct kl__vector_part *p) {
     size_t bytes = kl__graph_bytes(p->now.graph) + kl__graph_bytes(p->next.graph);
     bool fits = bytes <= x->max_bytes;
@@ -151,12 +156,13 @@ static bool count_bytes(struct kl__vectors *x, struct kl__vector_part *p) {
 /* ---- extending ---- */
 
 struct step {
-    struct kl_table *table; /* counted */
+    struct kl_table *table; /* the table definition; holds a reference */
     const struct kl_index *ix;
     struct kl_arena arena;
 };
 
-/* The newest definitions. KL_E_NOT_FOUND: the index is gone. */
+/* Looks up the newest table and index definitions for one time slice. Returns KL_E_NOT_FOUND if the index has been
+ * dropped. */
 static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
     struct kl_table *t = kl_catalog_table(p->engine->o.catalog, p->table);
     *s = (struct step){.table = t, .ix = t != NULL ? kl_table_index(t, p->index) : NULL};
@@ -168,6 +174,7 @@ static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
     return KL_OK;
 }
 
+/* Adds one row to the graph `to` and advances its watermark. Takes the write lock if searches can see that graph. */
 static enum kl_rc add_row(
     struct kl__vector_part *p, struct built *to, int64_t seq, const struct kl_val *vals, int64_t since_ns) {
     struct kl_err err;
@@ -191,7 +198,8 @@ static enum kl_rc add_row(
     return rc;
 }
 
-/* All rows at the snapshot are added: what comes behind them was deleted, and searches need not pass it. */
+/* Advances the watermark to the partition's newest _seq once all live rows of the snapshot have been added, so that
+ * searches need not skip the trailing deleted rows. Returns KL_E_END on success. */
 static enum kl_rc pass_deleted(struct kl__vector_part *p, const struct step *s, struct built *to,
     struct kl_snapshot *snap, int64_t since_ns, struct kl_err *err) {
     const struct kl__partition partition = {.engine = p->engine, .table = s->table, .scope = p->scope, .snap = snap};
@@ -206,7 +214,7 @@ static enum kl_rc pass_deleted(struct kl__vector_part *p, const struct step *s, 
     return KL_E_END;
 }
 
-/* Some rows after the watermark. KL_E_END: there are no more. */
+/* Adds up to BATCH_ROWS rows after the watermark from a new snapshot. Returns KL_E_END if no rows remain. */
 static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct built *to, struct kl_err *err) {
     const int16_t slots[] = {(int16_t)s->ix->cols[0], KL_COL_SEQ};
     struct kl_val row[2];
@@ -238,9 +246,12 @@ static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct bui
     return rc;
 }
 
-/* Most candidates of late were dead: a new one takes its place when it has caught up. */
+/* Returns true if most examined candidates were dead. A new graph is then built, and replaces the current one once it
+ * has caught up. */
 static bool is_worn(const struct kl__vector_part *p) { return p->found > SEEN_ENOUGH && p->dead > p->found / 2; }
 
+/* Creates the part's graph if it has none, loading it from its file if possible. Also creates the replacement graph if
+ * a rebuild is due. */
 static enum kl_rc prepare(struct kl__vector_part *p, struct step *s, struct kl_err *err) {
     if (p->now.graph == NULL) {
         struct kl__graph *graph;
@@ -248,7 +259,7 @@ static enum kl_rc prepare(struct kl__vector_part *p, struct step *s, struct kl_e
         struct kl__vector_mark mark = {0};
         struct kl__vector_file f = {p->engine, p->index, p->scope.user, &p->gone};
         if (!p->looked && kl__vector_file_load(&f, graph, &mark) != KL_OK) {
-            kl__graph_free(graph); /* it may have taken in a part of the file */
+            kl__graph_free(graph); /* the graph may be partially loaded */
             KL_TRY(kl__graph_new(s->table, s->ix, &graph, err));
         }
         p->looked = true;
@@ -280,7 +291,8 @@ static void save(struct kl__vector_part *p) {
     }
 }
 
-/* Until the time is over. KL_E_END: it knows all rows there were. */
+/* Extends the graph until the time until_ns. Returns KL_E_END if the graph has caught up with all rows, and KL_OK if
+ * the time ran out first. */
 static enum kl_rc extend(
     struct kl__vector_part *p, int64_t until_ns, const struct kl_until *until, struct kl_err *err) {
     struct step s;
@@ -302,7 +314,7 @@ static enum kl_rc extend(
         }
         count_bytes(p->engine->vectors, p);
     }
-    if (rc == KL_E_END || rc == KL_E_SHUTTING_DOWN) { /* the next start goes on from there */
+    if (rc == KL_E_END || rc == KL_E_SHUTTING_DOWN) { /* save the graph, so that a restart can resume from it */
         save(p);
     }
     kl_arena_deinit(&s.arena);
@@ -310,11 +322,12 @@ static enum kl_rc extend(
     return rc;
 }
 
-/* No task runs any more for this part. */
+/* Ends the part's extension task and releases the task's reference. Drops the part if the task failed, unless the graph
+ * was too large. */
 static void end_task(struct kl__vector_part *p, enum kl_rc rc) {
     struct kl__vectors *x = p->engine->vectors;
     bool too_large = rc == KL_E_TOO_LARGE;
-    if (too_large) { /* remembered, without its memory */
+    if (too_large) { /* free the graphs, but keep the part so that they are not built again */
         pthread_rwlock_wrlock(&p->lock);
         kl__graph_free(p->now.graph);
         kl__graph_free(p->next.graph);
@@ -346,12 +359,14 @@ static void run_turn(struct kl_task *t) {
 
 static void begin_turn(struct kl__vector_part *p) {
     p->turn = (struct kl_turn){.task.run = run_turn, .owner = kl_slice_hash(p->scope.user)};
-    if (kl_pool_post_turn(p->engine->pool, &p->turn) != KL_OK) { /* there is more urgent work; what is built stays */
+    if (kl_pool_post_turn(p->engine->pool, &p->turn) != KL_OK) {
+        /* the pool is busy; keep the graph as far as it is built */
         end_task(p, KL_E_END);
     }
 }
 
-/* Makes the caller the one who extends it, and holds it for that; NULL: somebody else is, or it cannot be. */
+/* Claims the partition's extension task for the caller, and returns a reference to the part. Returns NULL if another
+ * task is running or the graph is too large. */
 static struct kl__vector_part *begin_task(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
     struct kl__vectors *x = e->vectors;
@@ -443,7 +458,7 @@ void kl__vector_read(struct kl_engine *e, const struct kl_table *t, uint32_t ind
     }
 }
 
-/* ---- all of them ---- */
+/* ---- the registry of graphs ---- */
 
 size_t kl__vectors_bytes(struct kl__vectors *x) {
     pthread_mutex_lock(&x->lock);
@@ -460,10 +475,11 @@ struct kl__vectors *kl__vectors_new(size_t max_bytes) {
     return x;
 }
 
+/* Drops all parts of a user, or all parts of the index if `user` is NULL. */
 static void drop_where(struct kl__vectors *x, uint32_t index, const struct kl_slice *user) {
     bool again = true;
     pthread_mutex_lock(&x->lock);
-    while (again) { /* the map may not change while it is walked */
+    while (again) { /* restart the iteration after each removal, because it must not see the map change */
         struct kl_map_entry *en;
         struct kl__vector_part *found = NULL;
         for (size_t it = 0; found == NULL && (en = kl_map_next(&x->parts, &it));) {
@@ -483,7 +499,7 @@ void kl__vector_drop(struct kl_engine *e, uint32_t index_id) {
     kl__vector_files_drop(e, index_id);
 }
 
-/* Twice, since a search may load a file between the two steps; the second time there is none left to load. */
+/* Runs twice, because a search can load a file between the two steps. In the second pass, no file is left to load. */
 void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
     for (int i = 0; i < 2; i++) {
         drop_where(e->vectors, 0, &user);

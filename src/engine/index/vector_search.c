@@ -1,19 +1,21 @@
-/* A statement that a vector index serves: candidates out of the graph, then the rows that it does not know yet.
+/* Row source for a vector index search. It returns the candidates from the graph, followed by the rows that the graph
+ * does not cover yet.
  *
- * Candidates are judged while the graph is held, and whoever extends it waits, with others behind him. So nothing there
- * waits for a file: a row that lies in one is taken for a candidate at first. Once the graph is let go, such rows are
- * read and judged, and the graph is asked again with what is known now. */
+ * Candidates are tested while the graph's read lock is held. That blocks the task that extends the graph, and other
+ * searches queue behind that task, so a test must never wait for a file. A row that would have to be read from a file
+ * is accepted provisionally. After the lock is released, such rows are read and tested, and the graph search is
+ * repeated with those results. */
 #include "engine/index/text.h"
 #include "engine/index/vector_internal.h"
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
 
-#define MOST 1000        /* rows that are wanted; for more a scan is as quick */
-#define HOLD_NS 50000000 /* for conditions */
-#define ROUNDS 16        /* then a scan is as quick */
+#define MOST 1000        /* maximum LIMIT plus OFFSET for a graph search; for more rows, a scan is just as fast */
+#define HOLD_NS 50000000 /* maximum time for which a search with a condition holds the graph's lock */
+#define ROUNDS 16        /* maximum number of graph searches before falling back to a scan */
 
-/* ---- the rows, as a source ---- */
+/* ---- row source ---- */
 
 struct search {
     struct kl_source source;
@@ -21,9 +23,9 @@ struct search {
     struct kl_table *table;
     struct kl_slice user;
     uint32_t index;
-    int64_t *seqs; /* candidates */
+    int64_t *seqs; /* _seq values of the candidates; owned by this source */
     struct kl__found found;
-    struct kl_source *rows; /* candidates, then those after the watermark */
+    struct kl_source *rows; /* returns the candidates and then the rows after the watermark */
     size_t n_rows;
     bool is_tail_long;
 };
@@ -42,7 +44,8 @@ static enum kl_rc search_fill(
     return s->rows->fill(s->rows, from, to, row, err);
 }
 
-/* Candidates live, so all that came beside them was read for want of a better graph. */
+/* Closes the source and reports the size of the tail. All candidates are live, so every additional row that was
+ * returned is one that the graph did not cover. */
 static void search_close(struct kl_source *source) {
     struct search *s = KL_CONTAINER_OF(source, struct search, source);
     if (s->rows != NULL) {
@@ -54,18 +57,18 @@ static void search_close(struct kl_source *source) {
     free(s);
 }
 
-/* ---- judging ---- */
+/* ---- testing candidates ---- */
 
 struct judge {
     const struct kl_access_nearest *nearest;
-    struct kl__finder *at_hand, *anywhere; /* the first does not wait for a file */
+    struct kl__finder *at_hand, *anywhere; /* two row finders; only `blocking` may wait for a file */
     struct kl_eval ev;
     struct kl_val *row;
-    bool is_selective; /* a filter or a guard turns rows away */
+    bool is_selective; /* a condition or a policy filter may reject rows */
     int64_t until_ns;
-    size_t found, dead;  /* since the graph is held */
-    struct kl_map known; /* _seq of rows in files -> &passed or &failed */
-    int64_t *away;       /* that are to be judged */
+    size_t found, dead;  /* candidates examined in the current graph search, and how many of them were dead */
+    struct kl_map known; /* test results for archived rows; maps _seq to &passed or &failed */
+    int64_t *away;       /* _seq values of archived rows that must be tested after the graph is released */
     size_t n_away, cap_away;
     enum kl_rc rc;
     struct kl_err *err;
@@ -74,7 +77,7 @@ static char passed, failed;
 
 static struct kl_slice key_of(const int64_t *seq) { return kl_slice((const char *)seq, sizeof(*seq)); }
 
-/* Whether a row lives and meets the condition. */
+/* Sets *ret to whether the row is live and meets the statement's condition. */
 static enum kl_rc judge_row(struct judge *j, struct kl__finder *finder, int64_t seq, bool *ret) {
     struct kl_arena_mark mark = kl_arena_mark(j->ev.arena);
     enum kl_rc rc = kl__find_row(finder, seq, j->nearest->n_slots, j->row, j->err);
@@ -87,6 +90,8 @@ static enum kl_rc judge_row(struct judge *j, struct kl__finder *finder, int64_t 
     return rc == KL_E_NOT_FOUND || rc == KL_E_DECLINED ? KL_OK : rc;
 }
 
+/* Callback for the graph search that returns true if the row is a valid result. A row that would have to be read from a
+ * file is accepted provisionally and queued for a later test. Errors are stored in j->rc. */
 static bool wants(void *ctx, int64_t seq) {
     struct judge *j = ctx;
     bool pass = false;
@@ -111,7 +116,7 @@ static bool wants(void *ctx, int64_t seq) {
     return rc == KL_OK && pass;
 }
 
-/* With the graph let go. */
+/* Tests the deferred rows and records the results. The graph must not be locked, because this may wait for files. */
 static enum kl_rc judge_away(struct judge *j) {
     for (size_t i = 0; i < j->n_away; i++) {
         bool pass;
@@ -124,7 +129,7 @@ static enum kl_rc judge_away(struct judge *j) {
 
 static enum kl_rc judge_init(struct judge *j, struct kl_engine *e, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_scan rows = *scan;
-    rows.filter_ranges = NULL; /* a row is only dead when it is */
+    rows.filter_ranges = NULL; /* disable segment pruning, so that only deleted rows count as dead */
     rows.slots = j->nearest->slots;
     rows.n_slots = j->nearest->n_slots;
     j->row = KL_ARENA_ARRAY(scan->arena, struct kl_val, rows.n_slots + 1);
@@ -140,7 +145,7 @@ static enum kl_rc judge_init(struct judge *j, struct kl_engine *e, const struct 
 
 /* ---- candidates ---- */
 
-/* Rows that LIMIT and OFFSET let through; 0: any number, or what they say is no count. */
+/* Returns the sum of LIMIT and OFFSET, or 0 if there is no limit or either value is not a valid count. */
 static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *ev) {
     const struct kl_expr *parts[] = {nearest->limit, nearest->offset};
     int64_t sum = 0;
@@ -160,7 +165,8 @@ static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *
     return (size_t)sum;
 }
 
-/* Asks the graph once. */
+/* Locks the graph, searches it once, and stores the candidates in s->found. Returns KL_E_DECLINED if the graph cannot
+ * serve the search. */
 static enum kl_rc ask_graph(struct search *s, const struct kl_scan *scan, struct kl__graph_query *q, struct judge *j) {
     int64_t watermark;
     struct kl__vector_part *p = kl__vector_hold(s->engine, kl_table_index(scan->table, s->index), scan);
@@ -176,9 +182,9 @@ static enum kl_rc ask_graph(struct search *s, const struct kl_scan *scan, struct
     return rc;
 }
 
-/* ---- HYBRID: what has the words, and the nearest ---- */
+/* ---- HYBRID: union of text matches and nearest neighbors ---- */
 
-/* What one of the two indexes does not know yet belongs to the tail. */
+/* Adds the text index's matches to the candidates. The tail starts at the lower of the two indexes' watermarks. */
 static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl__found words;
@@ -204,11 +210,12 @@ static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, con
     return KL_OK;
 }
 
-/* ---- the whole ---- */
+/* ---- running a search ---- */
 
+/* Collects the candidates in s->found, repeating the graph search until no row's test is deferred. Returns
+ * KL_E_DECLINED if the graph cannot help with this search. */
 static enum kl_rc find_candidates(struct search *s, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
     struct kl_eval *ev, struct kl_err *err) {
-    /* KL_E_DECLINED: the graph does not help with this one. */
     struct judge j = {.nearest = nearest, .ev = *ev, .is_selective = nearest->filter != NULL || scan->guard != NULL};
     struct kl__graph_query q = {.limit = limit_of(nearest, ev), .selective = j.is_selective, .wants = wants, .ctx = &j};
     KL_TRY(kl_expr_eval(nearest->query, ev, &q.value, err));
@@ -240,9 +247,10 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct kl_index *ix = kl_table_index(scan->table, nearest->index_id);
     if (scan->view == NULL || scan->batch != NULL || scan->here || ix == NULL) {
-        return KL_E_DECLINED; /* transactions have moments and rows of their own */
+        return KL_E_DECLINED; /* a transaction has its own snapshot and uncommitted rows */
     }
-    if (scan->after_seq > 0) { /* DuckDB reads the others from their files: they are many, and want an index */
+    if (scan->after_seq > 0) {
+        /* DuckDB reads the archived rows from their files; they are numerous, so schedule a graph build */
         kl__vector_read(e, scan->table, ix->id, scan->user, SIZE_MAX);
         return KL_E_DECLINED;
     }
@@ -254,7 +262,7 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     s->user = scan->user;
     s->index = ix->id;
     enum kl_rc rc = find_candidates(s, scan, nearest, ev, err);
-    if (rc == KL_OK || rc == KL_E_DECLINED) { /* without candidates all rows are the tail */
+    if (rc == KL_OK || rc == KL_E_DECLINED) { /* without candidates, the whole partition is read as the tail */
         s->found = rc == KL_OK ? s->found : (struct kl__found){0};
         rc = kl__scan_found(e, scan, &s->found, &s->rows, err);
     }
