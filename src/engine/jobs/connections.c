@@ -1,24 +1,26 @@
-/* See connections.h. An id is the server's node number above a counter, so that it is unique in a cluster. */
+/* The registry of PostgreSQL connections; see connections.h. A connection id has the node number in its high bits and a
+ * counter in its low bits, so it is unique within a cluster. */
 #include "engine/jobs/connections.h"
 #include "engine/shard/writer.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>
 
-#define COUNTER_BITS 21 /* a node number has 10, and an id is positive */
+#define COUNTER_BITS 21 /* the node number takes 10 bits, and ids must be positive */
 #define COUNTER_MAX ((UINT32_C(1) << COUNTER_BITS) - 1)
 
 struct kl__connections {
-    pthread_mutex_t lock;  /* guards the rest; taken before that of an activity */
-    struct kl_map by_id;   /* -> struct kl_activity */
-    struct kl_map by_user; /* -> how many */
+    pthread_mutex_t lock;  /* protects the other fields; acquired before an activity's lock */
+    struct kl_map by_id;   /* connection id -> struct kl_activity */
+    struct kl_map by_user; /* user -> number of connections */
     uint32_t counter;
 };
 
 struct kl__connections *kl__connections_new(void) {
     struct kl__connections *c = kl_xcalloc(1, sizeof *c);
     pthread_mutex_init(&c->lock, NULL);
-    c->counter = (uint32_t)kl_random_below(COUNTER_MAX); /* ids of an earlier start are unlikely to come again soon */
+    /* start at random, so that ids from before a restart are unlikely to be reused soon */
+    c->counter = (uint32_t)kl_random_below(COUNTER_MAX);
     return c;
 }
 

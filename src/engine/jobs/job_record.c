@@ -1,10 +1,11 @@
-/* A job, and its record in the meta family.
+/* Creates jobs, and encodes and decodes their records in the meta column family.
  *
- * Key: KL_META_JOB u8 | created, microseconds since 1970, u64 be | id, 15 bytes.
- * Value: version u8 (1; 2 in a cluster) | status u8 | retries u8 | crashes u8 | table u32 le | updated i64 le |
- *        started i64 le | finished i64 le | s type | s subject | s parameters | s key | s message
- *        | in a cluster: node u16 le
- *        with s: varint length, bytes. Times are microseconds, 0 none. */
+ *   key     KL_META_JOB u8 | creation time u64 be | id, 15 bytes
+ *   value   version u8 (1; 2 in a cluster) | status u8 | retries u8 | crashes u8 | table u32 le | updated i64 le |
+ *           started i64 le | finished i64 le | s type | s subject | s parameters | s key | s message |
+ *           in a cluster: node u16 le
+ *
+ * "s" is a varint length followed by the bytes. Times are microseconds since 1970, or 0 if unset. */
 #include "engine/jobs/jobs_internal.h"
 
 #include <stdio.h>

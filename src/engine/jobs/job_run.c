@@ -1,9 +1,9 @@
-/* The threads that run background jobs, and what a job says while it runs.
+/* The threads that run background jobs, and the functions that a job uses to report its progress.
  *
- * There are a few (engine option job_threads), apart from the engine's background thread. Each
- * takes the oldest job that may run: its kind is registered, not too many of the kind run, its
- * pause after an error is over. A job that the process did not survive CRASHES_MAX times in a row
- * is given up, or the server might never stay up again. */
+ * There are a few job threads (engine option job_threads), separate from the engine's background thread. Each picks the
+ * oldest runnable job: its kind is registered and below its concurrency limit, and its retry delay has passed. A job
+ * that was running during CRASHES_MAX consecutive crashes is failed, because it might otherwise crash the server
+ * forever. */
 #include "engine/jobs/jobs_internal.h"
 
 #include <stdio.h>
@@ -13,7 +13,8 @@
 #define CRASHES_MAX 5
 #define PAUSE_MAX_MS 3600000ll
 
-/* The oldest job that may run now; else NULL, and when that may change. */
+/* Returns the oldest job that can run now, or NULL. *ret_due_ns receives the time at which the next delayed job is due,
+ * or INT64_MAX. */
 static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
     struct kl__job *found = NULL;
     int64_t now_ns = kl_clock_mono_ns();
@@ -44,11 +45,12 @@ int64_t kl__job_pause_ms(const struct kl_engine *e, unsigned retries) {
     return ms;
 }
 
-/* What its run answered becomes its state. */
+/* Updates the job's state from the result of its run. */
 static void settle_job(
     struct kl__jobs *j, const struct kl__job_kind *k, struct kl__job *job, enum kl_rc rc, const struct kl_err *err) {
     job->updated_us = kl_clock_wall_us();
-    /* After a restart, or on another server. A commit may tell that the lead is gone before the job is handed over. */
+    /* An interrupted job resumes after a restart or on another node. A commit may report the loss of leadership before
+     * the job has been handed over. */
     bool goes_on = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
     job->busy = job->last_step = false;
     if (job->handed_over) {
@@ -88,6 +90,7 @@ static void save_or_log(struct kl__jobs *j, const struct kl__job *job) {
     }
 }
 
+/* Calls the kind's `run` and logs any failure. Does not run a job that was stopped or has crashed too often. */
 static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, struct kl__job *job, struct kl_err *err) {
     if (job->stop) {
         return KL_E_CANCELLED;
@@ -105,7 +108,8 @@ static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, str
     return rc;
 }
 
-/* With the lock held, except while it works. The job may be gone afterwards. */
+/* Runs a job and records its state before and after. The caller holds the lock, which is released while the job runs.
+ * The job may have been freed when this returns. */
 static void run_job(struct kl__jobs *j, struct kl__job *job) {
     struct kl__known_kind *known = kl__job_kind_of(j, job);
     const struct kl__job_kind *k = known->kind;
@@ -129,7 +133,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     pthread_mutex_lock(&j->lock);
     known->running--;
     settle_job(j, k, job, rc, &err);
-    if (j->started) { /* else another server writes its record */
+    if (j->started) { /* otherwise another node writes the job's record */
         save_or_log(j, job);
     }
 }
@@ -159,7 +163,7 @@ void kl__job_serve(struct kl_task *t) {
             continue;
         }
         run_job(j, job);
-        pthread_cond_broadcast(&j->changed); /* another of its kind may run */
+        pthread_cond_broadcast(&j->changed); /* another job of the same kind may be runnable now */
     }
     pthread_mutex_unlock(&j->lock);
 }
@@ -167,12 +171,12 @@ void kl__job_serve(struct kl_task *t) {
 void kl__jobs_wake(struct kl__jobs *j) {
     pthread_cond_broadcast(&j->changed);
     while (j->started && !j->stopping && j->serving < j->n_servers &&
-           kl_pool_post(j->pool, &j->servers[j->serving].task) == KL_OK) { /* else with the next job */
+           kl_pool_post(j->pool, &j->servers[j->serving].task) == KL_OK) { /* on failure, the next wakeup tries again */
         j->serving++;
     }
 }
 
-/* ---- what a job says of itself ---- */
+/* ---- functions for running jobs ---- */
 
 const char *kl__job_id(const struct kl__job *job) { return job->id; }
 uint32_t kl__job_table(const struct kl__job *job) { return job->table; }

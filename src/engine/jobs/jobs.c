@@ -1,12 +1,11 @@
-/* The list of background jobs: asking for one, cancelling one, what is kept.
+/* The list of background jobs: submission, cancellation and retention.
  *
- * Each change of a job's state is written by the metadata writer (job_record.c): queued before it
- * is acknowledged, running before it runs (job_run.c). Records are posted under the lock, so that
- * the newest state is the one that stays. What a job says of its progress is in memory only. A
- * start takes up every job that has not ended.
+ * The metadata writer stores each state change of a job (job_record.c). A job is recorded as queued before it is
+ * acknowledged, and as running before it runs (job_run.c). Records are posted under the lock, so the latest state is
+ * always written last. Progress is kept only in memory. At startup, every unfinished job is resumed.
  *
- * Lock: jobs.lock, a leaf but for the writer's mailbox; not held while a job runs or a commit is
- * waited for. A thread that uses a job without the lock sets its `busy`, so that it is not freed. */
+ * jobs.lock is a leaf lock, except for the writer's mailbox. It is not held while a job runs or while waiting for a
+ * commit. A thread that uses a job without the lock sets the job's `busy` flag, so that it is not freed. */
 #include "duck/duck.h"
 #include "engine/jobs/jobs_internal.h"
 #include "engine/shard/peers.h"
@@ -18,7 +17,7 @@
 #define THREADS 2
 #define THREADS_MAX 64
 
-/* ---- the list: with the lock held ---- */
+/* ---- the job list; the caller holds the lock ---- */
 
 static struct kl__known_kind *kind_of(struct kl__jobs *j, const char *name) {
     for (size_t i = 0; i < j->n_kinds; i++) {
@@ -66,7 +65,7 @@ static size_t count_unended(const struct kl__jobs *j) {
     return n;
 }
 
-/* Frees what is not kept any longer; the keys of its records go to `gone`. */
+/* Frees finished jobs that exceed the retention limits, and appends the keys of their records to `expired`. */
 static void drop_old(struct kl__jobs *j, struct kl_buf *gone) {
     int64_t before_us = kl_clock_wall_us() - KL__JOBS_KEPT_DAYS * KL_US_PER_DAY;
     size_t kept = 0;
@@ -88,11 +87,11 @@ static void drop_old(struct kl__jobs *j, struct kl_buf *gone) {
 
 struct saving {
     struct kl__awaited wait;
-    struct kl_buf key, value; /* empty: nothing to put */
-    struct kl_buf gone;       /* keys of records to remove, one after the other */
+    struct kl_buf key, value; /* record to store; empty if there is none */
+    struct kl_buf gone;       /* concatenated keys of the records to delete */
     void (*forget)(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
     struct kl__job_end end;
-    char *subject; /* of end */
+    char *subject; /* owned copy of end.subject */
 };
 
 static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -110,7 +109,8 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* Posts it with the lock held, waits without. */
+/* Commits x and frees its buffers. Posts the command while holding the lock, and releases the lock while waiting. If
+ * `bounded` is true, a full mailbox is an error. */
 static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_ASSERT(!x->key.failed && !x->value.failed && !x->gone.failed);
@@ -130,7 +130,8 @@ static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded,
     return rc;
 }
 
-/* index 0: as far as the store is now. The job may be gone. */
+/* Sets the log index of the job with this id, if it still exists. An index of 0 means the store's current index. Does
+ * nothing outside a cluster. */
 static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
     struct kl__job *job = j->engine->cluster != NULL ? find_job(j, kl_slice_str(id)) : NULL;
     if (job != NULL) {
@@ -141,7 +142,7 @@ static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err) {
     struct saving x = {.end.table = job->table};
     const struct kl__known_kind *k = kind_of(j, job->type);
-    /* until it ends, another record stands for it */
+    /* A kind with `forget` has its own record that represents the job until it finishes. */
     bool elsewhere = k != NULL && k->kind->forget != NULL;
     bool is_new = job->status == KL__JOB_NEW;
     if (!elsewhere || has_ended(job)) {
@@ -171,7 +172,7 @@ void kl__job_register(struct kl__jobs *j, const struct kl__job_kind *k) {
     pthread_mutex_unlock(&j->lock);
 }
 
-/* ---- asking for a job ---- */
+/* ---- submitting jobs ---- */
 
 static enum kl_rc check_request(const struct kl__job_request *r, struct kl_err *err) {
     const struct kl_slice texts[] = {r->subject, r->parameters, r->key};
@@ -187,8 +188,8 @@ static enum kl_rc check_request(const struct kl__job_request *r, struct kl_err *
     return KL_OK;
 }
 
-/* The job with this key that has not ended, or the one of the same kind for the same table: its key has the table's
- * name, which may have changed since. NULL: none. */
+/* Returns an unfinished job that has this key, or the same kind and table, or NULL. The table is compared too because
+ * the key contains its name, which may have changed. */
 static const struct kl__job *find_under_way(
     const struct kl__jobs *j, struct kl_slice key, const char *kind, uint32_t table) {
     const struct kl__job *job = j->newest;
@@ -206,7 +207,7 @@ bool kl__job_under_way(struct kl_engine *e, struct kl_slice key) {
     return found;
 }
 
-/* A new job for the request, in the list. With the lock held. */
+/* Creates a job for the request and adds it to the list. The caller holds the lock. */
 static enum kl_rc make_job(
     struct kl__jobs *j, const struct kl__job_request *r, struct kl__job **ret, struct kl_err *err) {
     const struct kl__known_kind *k = kind_of(j, r->kind);
@@ -325,7 +326,7 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     }
     struct kl_pool_options o = {.name = "jobs", .background = true, .threads = j->n_servers, .capacity = j->n_servers};
     j->pool = kl_pool_new(&o);
-    kl_duck_watch_start(); /* else the first job may do so, at its own low priority */
+    kl_duck_watch_start(); /* start it here, or it could inherit the low priority of the first job */
     pthread_mutex_init(&j->lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
@@ -349,7 +350,8 @@ void kl__jobs_free(struct kl__jobs *j) {
     free(j);
 }
 
-/* The process that began the job still runs: it has lost the lead, which is no crash. */
+/* Returns true if the process that started the job is still running, which means that it lost leadership and did not
+ * crash. */
 static bool was_survived(const struct kl__job *job, const struct kl_cluster_state *s) {
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node == job->node) {
@@ -359,26 +361,28 @@ static bool was_survived(const struct kl__job *job, const struct kl_cluster_stat
     return false;
 }
 
-/* From how the last start, or the last leader, left it to how it goes on. */
+/* Adjusts the state of a job that was left by a previous run of the server or by the previous leader. An unfinished job
+ * is queued again. */
 static void take_up(struct kl__job *job, const struct kl_cluster_state *s) {
     job->crashes += job->status == KL__JOB_RUNNING && !was_survived(job, s);
     if (job->status < KL__JOB_COMPLETED) {
         job->status = KL__JOB_QUEUED;
-    } else if (job->finished_us == 0) { /* cancelled, and its thread did not come to notice */
+    } else if (job->finished_us == 0) { /* the job was cancelled, but its thread never recorded the end */
         job->finished_us = job->updated_us;
     }
 }
 
+/* Adds the stored jobs to the list, and resumes them if `runs` is true. Corrupt records are logged and skipped. */
 static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_cluster_state *s, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->engine->o.store, KL_META_JOB, NULL);
     uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
         if (kl__job_decode(kl_iter_key(it), kl_iter_value(it), &job, err) != KL_OK) {
-            kl_log_error(TARGET, "%s: it is left out", err->msg); /* no reason not to start */
+            kl_log_error(TARGET, "%s: it is left out", err->msg); /* not a reason to fail the startup */
             continue;
         }
-        if (find_job(j, kl_slice_str(job->id)) != NULL) { /* a thread has still to leave it */
+        if (find_job(j, kl_slice_str(job->id)) != NULL) { /* a thread is still working on the job */
             kl__job_free(job);
             continue;
         }
@@ -391,7 +395,7 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_clust
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* But those that a thread has; unless jobs run here, these are to end soon. */
+/* Frees all jobs except those that a thread is working on. If `runs` is false, signals those to stop. */
 static void drop_jobs(struct kl__jobs *j, bool runs) {
     for (struct kl__job **at = &j->newest; *at != NULL;) {
         struct kl__job *job = *at;
@@ -436,12 +440,12 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     KL_TRY(value.ptr != NULL ? kl__job_decode(key, value, &job, err) : KL_OK);
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
     if (job != NULL) {
-        job->index = j->engine->applied.index + 1; /* the entry that is being applied */
+        job->index = j->engine->applied.index + 1; /* index of the entry that is being applied */
     }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);
     bool replaced = old != NULL && !old->busy;
-    if (replaced && job != NULL) { /* in its place of the list */
+    if (replaced && job != NULL) { /* keep the job's position in the list */
         job->jobs = j;
         job->next = old->next;
         struct kl__job **at = &j->newest;
@@ -498,6 +502,7 @@ const char *kl__job_status_name(enum kl__job_status s) {
     return names[s];
 }
 
+/* Builds the job's view for system.jobs, with its progress appended to the message, and passes it to `visit`. */
 static enum kl_rc visit_job(const struct kl__job *job, unsigned max_retries, kl__job_visit *visit, void *ctx) {
     char text[sizeof(job->message) + 16];
     unsigned permille = job->status == KL__JOB_RUNNING ? job->permille : 0;

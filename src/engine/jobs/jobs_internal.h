@@ -1,35 +1,35 @@
-/* What jobs.c and job_record.c share: one job. */
+/* Job structures and functions shared by jobs.c, job_run.c and job_record.c. */
 #ifndef KL_ENGINE_JOBS_JOBS_INTERNAL_H
 #define KL_ENGINE_JOBS_JOBS_INTERNAL_H
 
 #include "engine/jobs/jobs.h"
 
-#define KL__JOB_ID_LEN 15                          /* FL-0123456789ab */
-#define KL__JOB_KEY_BYTES (1 + 8 + KL__JOB_ID_LEN) /* of its record */
+#define KL__JOB_ID_LEN 15                          /* length of a job id, such as FL-0123456789ab */
+#define KL__JOB_KEY_BYTES (1 + 8 + KL__JOB_ID_LEN) /* size of the key of a job record */
 
 struct kl__job {
-    /* constant */
+    /* Immutable fields. */
     struct kl__jobs *jobs;
     char id[KL__JOB_ID_BYTES];
     uint32_t table;
-    char *type, *subject, *parameters, *key; /* owned */
+    char *type, *subject, *parameters, *key; /* owned by the job */
     int64_t created_us;
-    /* any thread */
+    /* Fields that any thread may access. */
     _Atomic bool stop;
-    bool last_step;            /* it can no longer be cancelled */
-    bool handed_over;          /* another server goes on with it: guarded by jobs.lock */
-    _Atomic unsigned permille; /* how much is done */
-    /* guarded by jobs.lock */
-    struct kl__job *next; /* older */
+    bool last_step;            /* the job has begun its final step and can no longer be cancelled */
+    bool handed_over;          /* another node will continue the job; protected by jobs.lock */
+    _Atomic unsigned permille; /* progress, from 0 to 1000 */
+    /* Fields protected by jobs.lock. */
+    struct kl__job *next; /* next older job */
     enum kl__job_status status;
-    bool busy; /* a thread runs it, or waits for its first record */
+    bool busy; /* a thread is running the job, or waiting for its first record to commit */
     uint8_t retries;
-    uint8_t crashes; /* starts in a row that did not see its end */
-    uint16_t node;   /* of the cluster, that ran it last; 0: none yet, or it is a server by itself */
-    uint64_t index;  /* in a cluster: whoever has applied this entry has the job as it is now */
-    int64_t due_ns;  /* not before */
+    uint8_t crashes; /* number of consecutive runs that were interrupted by a crash */
+    uint16_t node;   /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */
+    uint64_t index;  /* in a cluster, a log index at which every node has the job's current state */
+    int64_t due_ns;  /* earliest time at which the job may run */
     int64_t updated_us, started_us, finished_us;
-    char message[480]; /* FAILED, RETRYING: why */
+    char message[480]; /* status message, or the error message if FAILED or RETRYING */
 };
 
 struct kl__known_kind {
@@ -41,41 +41,47 @@ struct kl__job_server {
     struct kl__jobs *jobs;
 };
 struct kl__jobs {
-    /* constant */
+    /* Immutable fields. */
     struct kl_engine *engine;
     struct kl_pool *pool;
-    struct kl__job_server *servers; /* one a thread */
+    struct kl__job_server *servers; /* one task per job thread */
     unsigned n_servers;
-    /* guarded by lock */
+    /* Fields protected by lock. */
     pthread_mutex_t lock;
     pthread_cond_t changed;
     struct kl__job *newest;
     struct kl__known_kind kinds[KL__JOB_KINDS_MAX];
     size_t n_kinds;
-    unsigned serving;              /* servers that were started */
-    bool known, started, stopping; /* known: the records were read; started: jobs run here */
+    unsigned serving;              /* number of runners that have been started */
+    bool known, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
 };
 
-/* ---- jobs.c: with the lock held ---- */
-struct kl__known_kind *kl__job_kind_of(struct kl__jobs *j, const struct kl__job *job); /* NULL */
+/* ---- jobs.c; the caller holds the lock ---- */
+/* Returns the job's kind, or NULL if the kind is not registered. */
+struct kl__known_kind *kl__job_kind_of(struct kl__jobs *j, const struct kl__job *job);
+/* Returns true if the job is waiting to run. */
 static inline bool kl__job_waits(const struct kl__job *job) {
     return job->status == KL__JOB_QUEUED || job->status == KL__JOB_RETRYING;
 }
-/* Records the job as it is now; gives up the lock while it waits for the commit. A job that has
- * ended may be gone afterwards. */
+/* Stores the job's current state. Releases the lock while waiting for the commit. A finished job may have been freed
+ * when this returns. */
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err);
 
 /* ---- job_run.c ---- */
-void kl__job_serve(struct kl_task *t);  /* what a server does until kl__jobs_stop */
-void kl__jobs_wake(struct kl__jobs *j); /* there may be something to do; with the lock held */
+void kl__job_serve(struct kl_task *t); /* Runs queued jobs until kl__jobs_stop. This is the task of each job thread. */
+/* Wakes the job threads to check for runnable jobs, starting them if necessary. The caller holds the lock. */
+void kl__jobs_wake(struct kl__jobs *j);
 
 /* ---- job_record.c ---- */
-/* In state NEW, with a copy of what is asked for. */
+/* Creates a job in state NEW from a copy of the request. Free it with kl__job_free. */
 struct kl__job *kl__job_new(const char *id, const struct kl__job_request *r);
-void kl__job_free(struct kl__job *job); /* accepts NULL */
+void kl__job_free(struct kl__job *job); /* Frees a job. Accepts NULL. */
 
-void kl__job_put_key(const struct kl__job *job, struct kl_buf *out); /* KL__JOB_KEY_BYTES */
+/* Appends the key of the job's record, which has KL__JOB_KEY_BYTES bytes. */
+void kl__job_put_key(const struct kl__job *job, struct kl_buf *out);
+/* Appends the value of the job's record. */
 void kl__job_encode(const struct kl__job *job, struct kl_buf *out);
+/* Decodes a record into a new job, which the caller owns. Returns KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err);
 
 #endif

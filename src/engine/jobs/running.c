@@ -1,5 +1,5 @@
-/* A list of entries that their owners keep, under a lock that is held for a few instructions, or while a system
- * relation is read. */
+/* A list of entries that are owned by the objects that embed them. Its lock is held only briefly, or while a system
+ * table is read. */
 #include "engine/jobs/running.h"
 
 #include <pthread.h>
@@ -7,7 +7,7 @@
 
 struct kl__running_list {
     pthread_mutex_t lock;
-    struct kl__running ring; /* its next is the oldest */
+    struct kl__running ring; /* sentinel of the circular list; ring.next is the oldest entry */
 };
 
 struct kl__running_list *kl__running_list_new(void) {
@@ -30,7 +30,7 @@ void kl__running_enter(struct kl__running_list *l, struct kl__running *r) {
     }
     r->listed = true;
     pthread_mutex_lock(&l->lock);
-    r->started_ns = kl_clock_mono_ns(); /* here, so that they are in order */
+    r->started_ns = kl_clock_mono_ns(); /* set under the lock, so that the list is sorted by start time */
     r->prev = l->ring.prev;
     r->next = &l->ring;
     r->prev->next = r->next->prev = r;
@@ -66,9 +66,10 @@ int64_t kl__running_oldest(struct kl__running_list *l) {
     return ns;
 }
 
-/* ---- ending requests ---- */
+/* ---- cancelling requests ---- */
 
-/* By user, or by id and who wants to end them. */
+/* Selects the requests to cancel: by user if `by` is NULL, and otherwise by request id on behalf of the session
+ * `by`. */
 struct killing {
     struct kl_slice user, id;
     const struct kl_session *by;
