@@ -1,20 +1,21 @@
-/* Collects the changes of usage that statements cause, and applies and checks them at the commit.
+/* Collects the usage changes that statements cause, and applies and checks them at commit time.
  *
- * The check runs on the writer, after all earlier commands of its batch, so concurrent statements cannot exceed a
- * limit together. If another writer owns the user's second ledger, the check sees only its committed state. */
+ * The check runs on the writer thread, after all earlier commands of its batch, so concurrent statements cannot exceed
+ * a limit together. If another writer thread owns the user's second ledger, the check sees only its committed state. */
 #include "base/format.h"
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
 
-#define MERGE_WINDOW 8   /* deltas that are searched for the same table; cascades alternate between a few */
-#define UNDO_ALLOWANCE 2 /* times the limit */
+/* number of recent deltas searched for the same table; cascades alternate between a few tables */
+#define MERGE_WINDOW 8
+#define UNDO_ALLOWANCE 2 /* history that UNDO may write, as a multiple of the limit */
 
 /* The net change of one user's usage in one table. */
 struct kl__quota_delta {
-    struct kl_slice user; /* in the writer's arena `drain` */
+    struct kl_slice user; /* user id, allocated in the writer's `drain` arena */
     uint32_t table;
     bool is_shared;
-    bool is_enforced; /* it includes a write that the quota may reject */
+    bool is_enforced; /* true if the delta includes a write that the quota may reject */
     int64_t bytes[KL__USAGE_KINDS];
 };
 
@@ -24,7 +25,7 @@ struct account {
     struct kl__ledger own, shared;
 };
 
-/* Reads the account. The caller calls account_deinit, also after an error. */
+/* Reads the user's limit and both ledgers. The caller must call account_deinit, even after an error. */
 static enum kl_rc account_init(
     struct account *a, struct kl__writer *w, const struct kl_cat *cat, struct kl_slice user, struct kl_err *err) {
     kl__ledger_init(&a->own, w->engine, cat, user, false);
@@ -41,15 +42,16 @@ static void account_deinit(struct account *a) {
 
 /* ---- statements ---- */
 
-/* Returns the slot of the cache of untracked users, and the value that it has if it names this user. */
+/* Returns the user's slot in the cache of untracked users, and sets *ret_stamp to the value that the slot holds if this
+ * user is cached. */
 static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
     *ret_stamp = hash + kl_tokens_generation(e->o.tokens);
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 
-/* Returns true if an UNDO may exceed the limit. A DELETE may too, and both add history, so repeating them would fill
- * the disk without this bound. Rows that earlier undos have brought back do not use up the allowance. */
+/* Returns true if an UNDO may exceed the limit. A DELETE may exceed it too, and both add history, so without this
+ * bound, alternating them would fill the disk. Rows that earlier undos have restored do not use up the allowance. */
 static bool has_undo_allowance(const struct kl__usage *usage, uint64_t limit) {
     return usage->undo_history <= UNDO_ALLOWANCE * limit + usage->rows + usage->shared;
 }
@@ -87,7 +89,8 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     return rc;
 }
 
-/* Adds `more` to the changes of the command or transaction. */
+/* Adds the delta `more` to the usage changes of the command or transaction, merging it with a recent delta for the same
+ * user and table. */
 static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *more, struct kl_err *err) {
     struct kl__quota_changes *q = &w->quota;
     for (size_t i = q->n; i > q->n_saved && q->n - i < MERGE_WINDOW; i--) {
@@ -121,7 +124,7 @@ enum kl_rc kl__quota_note_row(
         .is_shared = c->table->type == KL_TABLE_SHARED,
         .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .bytes[KL__USAGE_ROWS] = after - before};
-    if (w->quota.is_undo) { /* an undo keeps history in every table */
+    if (w->quota.is_undo) { /* UNDO records history in every table */
         d.bytes[KL__USAGE_UNDO_HISTORY] = before + after;
     } else if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
         d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = before + after;
@@ -185,8 +188,9 @@ static enum kl_rc apply_deltas(
     }
     KL_TRY(kl__usage_sum(&a->own, &a->shared, w, &usage, err));
     uint64_t before = kl__usage_total(&usage, a->limit);
-    /* A user who was given a limit below the existing data must be able to get under it by deleting. Only the excess
-     * is waived, because UNDO lets any user exceed the limit a little. */
+    /* A user who was given a limit below the size of the existing data must be able to get under it by deleting, so the
+     * tombstones are not charged. Only the excess over the limit is waived, because UNDO lets any user exceed the limit
+     * slightly. */
     int64_t waived = 0;
     if (!is_enforced) {
         waived = a->own.measured_for != a->limit ? INT64_MAX : (int64_t)(before - KL_MIN(before, a->limit));

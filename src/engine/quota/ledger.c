@@ -1,12 +1,12 @@
-/* The records of ledgers, in the dead family. Written from format 4 on.
+/* Stores ledgers in the dead column family. They are written from format 4 on.
  *
  *   user's scope | KL_USAGE_ID u32 | 'u'                                         for USER tables
  *   shared scope | KL_USAGE_ID u32 | first 16 bytes of SHA-256 of the user id    for SHARED tables
  *
  *   u8 version 1 | v measured_for | entries: v table | u8 kind | v first_s | v last_s | v bytes       v: varint
  *
- * Additions that expire share an entry for a quarter of their lifetime. A table therefore has at most six entries of a
- * kind, and bytes count for at most a quarter longer than they are kept. */
+ * For usage that expires, all additions within a quarter of its lifetime share one entry. A table therefore has at most
+ * six entries of each kind, and bytes are charged for at most a quarter longer than the data is retained. */
 #include "engine/quota/ledger.h"
 #include "engine/history/history.h"
 #include "engine/scan/user_records.h"
@@ -17,8 +17,8 @@
 
 #define VERSION 1
 #define DIGEST_BYTES 16
-#define ROW_OVERHEAD 64   /* for the row's head, its key and its primary key entry */
-#define FILE_OVERHEAD 512 /* for the file's records */
+#define ROW_OVERHEAD 64   /* bytes charged for a row's header, key and primary key entry */
+#define FILE_OVERHEAD 512 /* bytes charged for a file's metadata records */
 #define FOREVER 0
 #define EXPIRED (-1)
 #define DOUBT_PAUSE_S 600
@@ -29,7 +29,7 @@ int64_t kl__row_cost(struct kl_slice row) {
     if (row.len == 0) {
         return 0;
     }
-    /* The head is left out because its length changes when a transaction's rows get their final numbers. */
+    /* The header is excluded, because its length changes when a transaction's rows get their final sequence numbers. */
     return ROW_OVERHEAD + (int64_t)(kl_row_split(row, INT64_MAX, &head, &body) == KL_OK ? body.len : row.len);
 }
 
@@ -43,7 +43,7 @@ void kl__ledger_init(
 
 void kl__ledger_deinit(struct kl__ledger *l) { free(l->entries); }
 
-/* ---- the need for a measurement ---- */
+/* ---- requests for a new measurement ---- */
 
 static struct kl__doubt *doubt_of(const struct kl__ledger *l) {
     return &l->engine->quotas->doubts[kl_slice_hash(l->user) % KL__DOUBT_SLOTS];
@@ -73,7 +73,8 @@ void kl__ledger_trust(const struct kl__ledger *l) {
 
 /* ---- entries ---- */
 
-/* Returns the seconds for which an addition counts, FOREVER, or EXPIRED if it no longer counts at all. */
+/* Returns how many seconds usage of this kind is charged in the table, or FOREVER, or EXPIRED if it is not charged at
+ * all. */
 static int64_t lifetime_s(const struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind) {
     const struct kl_table *t = kl_cat_table_by_id(l->cat, table);
     if (t == NULL) {
@@ -152,7 +153,8 @@ uint16_t kl__ledger_key(const struct kl__ledger *l, struct kl_key *ret) {
         kl__quota_ledger_key(&scope, ret);
         return scope.shard;
     }
-    unsigned char digest[SHA256_DIGEST_LENGTH]; /* an erasure does not scrub the keys of the shared scope */
+    /* the user id is hashed, because an erasure does not scrub the keys of the shared scope */
+    unsigned char digest[SHA256_DIGEST_LENGTH];
     SHA256((const unsigned char *)l->user.ptr, l->user.len, digest);
     kl_key_pk(ret, &KL__SHARED_SCOPE, KL_USAGE_ID, kl_slice(digest, DIGEST_BYTES));
     return KL_SHARD_SHARED;
@@ -162,7 +164,7 @@ struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
     if (w == NULL || w->kind != KL__ON_WRITER) {
         return NULL;
     }
-    bool owns_all = w->index == 0 && w->engine->pause_wanted; /* which only writer 0 changes */
+    bool owns_all = w->index == 0 && w->engine->pause_wanted; /* only writer 0 changes pause_wanted */
     return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;
 }
 

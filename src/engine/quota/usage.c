@@ -1,7 +1,7 @@
-/* Limits, totals, and the measurement of data that was restored, or written while its user had no quota.
+/* Computes limits and totals, and measures data that was restored or was written while its user had no quota.
  *
  * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
- * users. Writes that add data wait for it, so only a concurrent DELETE can make its result too high. */
+ * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. */
 #include "base/format.h"
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
@@ -9,9 +9,10 @@
 
 #include <stdlib.h>
 
-/* Deleted rows may take the limit plus this much before they count. Shortened tombstones use this part. */
+/* Deleted rows count toward the quota only when they exceed the limit plus this margin. The margin provides space for
+ * shortened tombstones. */
 #define DELETED_MARGIN_BYTES ((uint64_t)64 << 20)
-#define CHANGE_BYTES ((size_t)64 << 20) /* for the record of one change */
+#define CHANGE_BYTES ((size_t)64 << 20) /* memory limit for decoding the record of one change */
 #define CHECK_EVERY 1024                /* rows between two checks for cancellation */
 
 struct kl__quotas *kl__quotas_new(kl__stream_bytes *stream_bytes) {
@@ -83,7 +84,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     return sum->rows++ % CHECK_EVERY == 0 ? kl_until_check(sum->until, err) : KL_OK;
 }
 
-/* Adds the user's rows, hot and archived, and files of one table to `found`. */
+/* Adds the user's hot rows, archived rows and files in one table to `found`. */
 static enum kl_rc measure_table(
     struct kl__ledger *found, struct kl_table *t, const struct kl_until *until, struct kl_err *err) {
     struct kl_engine *e = found->engine;
@@ -122,7 +123,7 @@ static enum kl_rc add_changed_row(void *ctx, const struct kl__change_row *row, s
     return kl_until_check(sum->until, err);
 }
 
-/* Adds the rows of one change to `found`, at the time of that change. */
+/* Adds the history rows of one change to `found`, dated at the time of that change. */
 static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_reader *h,
     const struct kl__change_record *c, const struct kl_until *until, struct kl_err *err) {
     struct history_sum sum = {found, until, c->of_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY};
@@ -136,7 +137,7 @@ static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_re
     if (rc != KL_E_EXEC) {
         return rc;
     }
-    kl_err_clear(err); /* a part of the change has expired */
+    kl_err_clear(err); /* part of the change has already expired */
     return KL_OK;
 }
 
@@ -194,7 +195,8 @@ struct measurement {
     int64_t begun_ns;
 };
 
-/* Reads the ledger, and measures if it is incomplete. The caller calls measurement_deinit, also after an error. */
+/* Reads the user's ledger, and measures the user's data if the ledger is incomplete. The caller must call
+ * measurement_deinit, even after an error. */
 static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, struct kl_slice user,
     const struct kl_until *until, struct kl_err *err) {
     uint64_t limit;
@@ -216,7 +218,8 @@ static void measurement_deinit(struct measurement *m) {
     kl_cat_release(m->cat);
 }
 
-/* Returns true if `now` has a USER table that the measurement has missed. A restore may have filled it. */
+/* Returns true if the catalog `now` has a USER table that did not exist during the measurement. A restore may have
+ * loaded rows into that table. */
 static bool misses_table(const struct measurement *m, const struct kl_cat *now) {
     for (size_t i = 0; i < kl_cat_n_tables(now); i++) {
         const struct kl_table *t = kl_cat_table_at(now, i);
