@@ -1,5 +1,5 @@
-/* A transaction may have to run again, and what a client was sent cannot be taken back: so its results wait here
- * until it has committed. */
+/* Buffers a transaction's results until it has committed. A transaction may have to run again, and results that were
+ * sent to the client cannot be retracted. */
 #include "engine/request/answers.h"
 #include "engine/request/run.h"
 #include "engine/txn/txn.h"
@@ -8,8 +8,8 @@ struct kl__answer {
     struct kl__answer *next;
     size_t statement;
     struct kl_slice as_user;
-    struct kl__rows *rows;      /* NULL: a message */
-    const struct kl_plan *plan; /* that produced the rows; borrowed from the statement */
+    struct kl__rows *rows;      /* the result's rows, or NULL if the result is a message */
+    const struct kl_plan *plan; /* plan that produced the rows; borrowed from the statement */
     uint64_t n;
     struct kl_slice message;
 };
@@ -84,7 +84,7 @@ static void replace_seqs(const struct kl__rows *rows, size_t column, const struc
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;
     while ((vals = kl__rows_next(rows, &pos)) != NULL) {
-        struct kl_val *v = (struct kl_val *)&vals[column]; /* the rows are ours */
+        struct kl_val *v = (struct kl_val *)&vals[column]; /* the buffer owns the rows, so they may be modified */
         if (!v->null) {
             int64_t seq = kl__workspace_seq(ws, v->i);
             v->null = seq == 0 && v->i != 0;

@@ -1,4 +1,4 @@
-/* Results of several statements, kept until it is certain that they count. */
+/* Buffers the results of a transaction's statements until it is certain that the transaction will not run again. */
 #ifndef KL_ENGINE_REQUEST_ANSWERS_H
 #define KL_ENGINE_REQUEST_ANSWERS_H
 
@@ -7,19 +7,23 @@
 struct kl__answer;
 struct kl__rows;
 struct kl__workspace;
-/* A sink for the statements of a request, whose kl_exec says for which user each result is. */
+/* A sink that buffers the results of a request's statements. It reads the index and the user of each statement from the
+ * request's kl_exec. */
 struct kl__answers {
     struct kl_sink sink;
     struct kl_exec *x;
     struct kl__answer *first, **end;
 };
+/* Initializes an empty result buffer for the request x. */
 void kl__answers_init(struct kl__answers *a, struct kl_exec *x);
-size_t kl__answers_bytes(const struct kl__answers *a); /* memory of their rows */
-void kl__answers_clear(struct kl__answers *a);         /* of nothing too */
-/* In the same order, into the request's sink. ws: of the transaction, whose own _seq get their last word, or are NULL
- * without a commit; or NULL. */
+size_t kl__answers_bytes(const struct kl__answers *a); /* Returns the number of bytes that the buffered rows occupy. */
+/* Discards the buffered results and frees their rows. The buffer may already be empty. */
+void kl__answers_clear(struct kl__answers *a);
+/* Sends the buffered results to the request's sink in their original order. If ws is not NULL, the provisional _seq
+ * values of that workspace are replaced with the committed values, or with NULL if it has not committed. */
 enum kl_rc kl__answers_send(const struct kl__answers *a, const struct kl__workspace *ws, struct kl_err *err);
-/* Sends the rows of one statement in the same way. Its plan lists the columns that hold a _seq. */
+/* Sends the rows of one statement to `to`, replacing provisional _seq values as kl__results_send does. The plan
+ * identifies the columns that hold a _seq. */
 enum kl_rc kl__answer_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
     struct kl_sink *to, struct kl_err *err);
 

@@ -1,11 +1,11 @@
-/* What a writer has no time for: statements of many rows, with costly expressions, archived rows or a query inside,
- * long transactions, imports.
+/* Optimistic execution of writes that are too slow for the writer thread: statements with many rows, expensive
+ * expressions, archived rows or a nested query, as well as long transactions and imports.
  *
- *   pool ── in a workspace over a snapshot, then a look at what others did ──> writer ── a last look, commit ──> loop
- *    ^───────────────── others were quicker: again, at a new snapshot ─────────────┘
+ *   pool: run in a workspace over a snapshot, validate ──> writer: validate again, commit ──> event loop
+ *    ^──────────────── conflict: retry at a new snapshot ────────────────┘
  *
- * Who has lost HOLD_AFTER times has the partitions closed for the commits of others, until it ends or
- * execution.transaction_timeout_ms is over. For the role `user` that is KL__LOCK_CONTENDED_MS at most. */
+ * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
+ * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "engine/request/run.h"
 #include "engine/txn/locks.h"
 
@@ -22,14 +22,14 @@ static enum kl_rc fail_lost(struct kl_err *err) {
 
 static void start_attempt(struct kl__run *r) {
     enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
-    if (rc != KL_OK) { /* the server stops, or has too much to do */
+    if (rc != KL_OK) { /* the server is shutting down or overloaded */
         r->beside->rc = rc;
         kl__run_to_loop(r, come_back);
     }
 }
 
-/* Called on a writer when the partitions are closed. Other users wait from now on, so one deadline covers all further
- * attempts, including their time in the queue of the pool. */
+/* Starts the next attempt once the partitions are closed. Called on a writer thread. Other users wait from now on, so
+ * one deadline covers all further attempts, including their time in the pool's queue. */
 static void held(void *run) {
     struct kl__run *r = run;
     struct kl__beside *b = r->beside;
@@ -46,7 +46,8 @@ static void held(void *run) {
     start_attempt(r);
 }
 
-/* On the loop. */
+/* Retries after a conflict, or else reports the result through the `done` callback. Called on the event loop after each
+ * attempt. */
 static void come_back(struct kl__run *r) {
     struct kl__beside *b = r->beside;
     if (b->rc == KL_E_CONFLICT && ++b->conflicts <= CONFLICTS_MAX) {
@@ -67,7 +68,7 @@ static void come_back(struct kl__run *r) {
     b->done(r);
 }
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
 static struct kl__beside *of_command(const struct kl__txn_command *c) {
     return KL_CONTAINER_OF(c, struct kl__beside, command);
@@ -81,7 +82,8 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__beside *b = of_command(c);
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
-    if (rc == KL_OK) { /* other users need not wait for the standing queries, which may delay the response */
+    if (rc == KL_OK) {
+        /* Release the hold now, so that other users do not wait for standing queries, which may delay the response. */
         kl__txn_hold_end(b->hold);
         b->hold = NULL;
     }
@@ -129,7 +131,7 @@ static void run_in_pool(struct kl__run *r) {
     b->ws = kl__workspace_new(r->e, &b->charge);
     enum kl_rc rc = run_write(r, &b->err);
     rc = rc == KL_OK ? post_commit(r) : rc;
-    if (rc != KL_OK) { /* else the writer has it */
+    if (rc != KL_OK) { /* on success, the writer thread owns the run */
         b->rc = rc;
         kl__run_to_loop(r, come_back);
     }

@@ -1,20 +1,22 @@
-/* The statements of a request: limits, splitting, binding.
+/* Checks a request's limits, splits it into statements, and binds them.
  *
- * Every statement is bound before the first one runs, so a mistake in the third is found before the first has had an
- * effect. One that rests on what an earlier DDL statement of the request will change is bound when its turn comes, and
- * so is one whose plan is older than the catalog by then.
+ * Every statement is bound before the first one runs, so an error in a later statement is found before an earlier one
+ * has had an effect. A statement that depends on earlier DDL in the same request is bound just before it runs, and so
+ * is one whose plan is older than the catalog by then.
  *
- * Binding starts on the loop, with a budget. If that is not enough, engine/exec.c repeats it in the query pool. */
+ * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
+ * pool. */
 #include "engine/request/run.h"
 #include "engine/txn/open.h"
 #include "engine/users/users.h"
 #include "sql/plan/plan_cache.h"
 
-#define BIND_ON_LOOP_BYTES 32768 /* a longer text is bound in the pool */
+#define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16
 
 /* ---- limits ---- */
 
+/* Checks that a part is not empty, and that the number and sizes of its parameters are within the configured limits. */
 static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
     const struct kl_engine_options *o = &r->e->o;
     if (kl_slice_trim(x->sql).len == 0) {
@@ -49,7 +51,7 @@ enum kl_rc kl__run_check_limits(struct kl__run *r) {
     return KL_OK;
 }
 
-/* ---- one statement ---- */
+/* ---- binding one statement ---- */
 
 bool kl__is_dml(const struct kl_plan *p) {
     return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
@@ -60,7 +62,8 @@ static bool is_about_messages(const struct kl_plan *p) {
            p->kind == KL_PLAN_PUBLISH;
 }
 
-/* Positions are counted in the statement that was bound; the caller wants them in its text. */
+/* Converts the error position from an offset in the bound statement to an offset in the request part's text, or clears
+ * it if the statement is not in that text. */
 static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
     const char *base = s->part->sql.ptr, *at = s->inner.ptr;
     if (r->err->position > 0 && at >= base && at <= base + s->part->sql.len) {
@@ -70,9 +73,9 @@ static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
-/* A write to a SHARED table inside EXECUTE AS USER has a sentence of its own, whatever the target's role may do: the
- * binder reports it when the statement is bound again with the login's own role. A higher role would reveal the columns
- * of tables that the login cannot access. */
+/* Returns the specific error for a write to a SHARED table inside EXECUTE AS USER, regardless of the target user's
+ * role. The binder reports that error when the statement is bound again with the login's own role; if that succeeds, rc
+ * is returned. A higher role is not used, because it would reveal columns of tables that the login cannot access. */
 static enum kl_rc refuse_shared(struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, enum kl_rc rc) {
     struct kl_session all = s->session;
     struct kl_bound b;
@@ -89,7 +92,8 @@ static enum kl_rc refuse_shared(struct kl__run *r, struct kl__stmt *s, struct kl
     return again;
 }
 
-/* FILE("name") is no function: the files of a multipart request have taken its place before (files/upload.c). */
+/* Replaces a binding error with a specific one if the statement contains FILE("name"). FILE is a placeholder, not a
+ * function: a multipart request replaces it with the uploaded file before binding (files/upload.c). */
 static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc) {
     struct kl_file_call *calls;
     struct kl_err ignored;
@@ -102,7 +106,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
     return KL_E_INVALID_INPUT;
 }
 
-/* What the earlier steps of the same statement answer. */
+/* Makes the RETURNING tables of the statement's earlier steps available to the binder, and disables the plan cache. */
 static enum kl_rc list_given(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
     struct kl_given *list = KL_ARENA_ARRAY(r->x->arena, struct kl_given, s->place + 1);
     if (list == NULL) {
@@ -132,12 +136,15 @@ struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
     return r->open != NULL && r->open->ws != NULL ? kl__workspace_catalog(r->open->ws) : r->e->o.catalog;
 }
 
-/* The newest catalog, which the loop keeps for its next statement: nobody takes the catalog's lock for a short one. */
+/* Returns the newest catalog snapshot. The event loop caches it between statements, so that short statements do not
+ * take the catalog's lock. */
 static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     struct kl_catalog *c = l->engine->o.catalog;
     if (l->cat == NULL || kl_cat_version(l->cat) != kl_catalog_version(c)) {
         struct kl_cat *newest = l->cat == NULL ? kl_catalog_acquire(c) : kl_catalog_try(c);
-        if (newest != NULL) { /* else the last one will do: who runs the plan looks again */
+        if (newest != NULL) {
+            /* If the catalog is locked, the cached snapshot suffices, because the plan is checked again when it
+             * runs. */
             kl_cat_release(l->cat);
             l->cat = newest;
         }
@@ -182,7 +189,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         KL_TRY(kl_engine_may_record(r->e, r->err));
         KL_TRY(kl_engine_act_as(r->e, &s->session, target, r->x->arena, r->err));
     }
-    if (own) { /* others may have made what the statement names. A conflict ends it when it begins */
+    if (own) {
+        /* Other transactions may have created objects that the statement uses. A conflict is ignored here, because it
+         * is reported when the statement starts. */
         struct kl_err ignored;
         (void)kl_catalog_follow(catalog, &ignored);
     }
@@ -217,7 +226,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));
     r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
     s->bound.as_user = s->session.user;
-    if (s->session.agent != NULL && is_about_messages(s->bound.plan)) { /* the binder has seen the scope */
+    if (s->session.agent != NULL && is_about_messages(s->bound.plan)) {
+        /* the binder has already checked the agent's scope */
         s->session.role = s->session.agent->user_role;
     }
     return s->step != NULL ? make_given(r, s) : KL_OK;
@@ -231,7 +241,7 @@ enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct k
     return kl__run_bind(r, s, cache);
 }
 
-/* ---- all of them ---- */
+/* ---- binding all statements ---- */
 
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
@@ -253,8 +263,9 @@ static bool changes_definitions(const struct kl_plan *p) {
     return kl_plan_is_write(p) && !kl__is_dml(p) && p->kind != KL_PLAN_UNDO;
 }
 
-/* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters
- * or drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */
+/* Returns true if a binding error may disappear once the request's earlier DDL has run. CREATE can supply a missing
+ * name, and ALTER or DROP can also change columns and types. Inside a transaction any error can be deferred, because a
+ * failure rolls everything back. */
 static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
     if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return false;
@@ -267,6 +278,7 @@ static bool is_inside(bool inside, const struct kl_plan *p) {
     return p->kind == KL_PLAN_BEGIN || (inside && p->kind != KL_PLAN_COMMIT && p->kind != KL_PLAN_ROLLBACK);
 }
 
+/* Appends a copy of `s` to r->stmts. Fails if the request has too many statements or runs out of memory. */
 static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     if (r->n == KL_SQL_MAX_STATEMENTS) {
         return kl_fail(
@@ -297,7 +309,7 @@ static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
     return s.n_pieces == 0 ? add_statement(r, &s) : KL_OK;
 }
 
-/* As a whole, in steps or in pieces. */
+/* Appends a statement to r->stmts, either whole or split into steps or pieces. */
 static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     struct kl_sql_step *steps;
     struct kl_slice user, inner = s.text.text;
@@ -307,7 +319,8 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
         (c == 'd' && inner.len > 1 && (inner.ptr[1] | 0x20) == 'r')) {
         return add_pieces(r, s);
     }
-    if (c == 'e') { /* EXECUTE AS USER may hold one; what is wrong with it is said when it is bound */
+    if (c == 'e') {
+        /* EXECUTE AS USER may wrap a statement with steps. Errors in it are reported later, during binding. */
         struct kl_err ignored;
         const struct kl_params params = {s.part->params, s.part->n_params};
         inner =
@@ -327,7 +340,6 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     return n == 0 ? add_statement(r, &s) : KL_OK;
 }
 
-/* The statements of every part, one after the other. */
 enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts) {
     struct kl_stmt_text *texts;
     size_t n, number = 0;
@@ -340,13 +352,14 @@ enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, si
     return KL_OK;
 }
 
-/* The plans of a request while it is being prepared. Together they must fit into the user's memory. */
+/* Memory accounting for the plans of a request while it is being prepared. Together they must fit into the user's
+ * memory budget. */
 struct plans {
     uint64_t newest_id;
     size_t charged;
 };
 
-/* Charges for a plan, unless it is older than one that has been counted: it then comes from a cache. */
+/* Charges for a plan's memory. A plan that is older than one already counted comes from a cache, and is not charged. */
 static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct kl_plan *p) {
     if (r->x->charge == NULL || r->n == 1 || p->id <= all->newest_id) {
         return KL_OK;
@@ -360,12 +373,12 @@ static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct
     return KL_OK;
 }
 
-/* Everything before the first effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
     bool ddl_before = false, altered_before = false, type_before = false, inside = r->open != NULL || r->x->transaction;
     KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
-    for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) { /* Bind has counted them */
+    for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) {
+        /* On a PostgreSQL connection, the Bind message has already checked the number of parameters. */
         KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
     }
     struct plans plans = {0};
@@ -381,7 +394,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             rc = charge_plan(r, &plans, s->bound.plan);
         }
         if (rc != KL_OK) {
-            if (r->x->session.agent != NULL && r->x->n_parts > 1) { /* the answer of a tool has no position */
+            if (r->x->session.agent != NULL && r->x->n_parts > 1) {
+                /* Errors of agent tools have no position, so the message names the statement. */
                 kl_err_prefix(r->err, "Statement %zu failed", s->number);
             }
             kl__run_keep_failed(r, s);
@@ -403,7 +417,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     return rc;
 }
 
-/* Many short statements cost a loop as much as one long text. */
+/* Statements are counted as well as bytes, because many short statements delay the event loop as much as one long
+ * text. */
 bool kl__binds_long(const struct kl__run *r) {
     size_t bytes = 0, semicolons = r->x->n_parts - 1;
     for (size_t p = 0; p < r->x->n_parts; p++) {

@@ -1,5 +1,5 @@
-/* Statements whose caller has begun a transaction by itself (struct kl_exec_block). The engine opens one of its own
- * (txn/open.h) when the first of them needs it. */
+/* Handles statements in a transaction block that the caller has started itself (struct kl_exec_block). The engine opens
+ * its own transaction (txn/open.h) when the first statement needs one. */
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
@@ -26,6 +26,7 @@ static bool can_be_taken_back(const struct kl_plan *p) {
            ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__txn_keeps_rows(p->table));
 }
 
+/* Returns true if a statement in a transaction block requires an open transaction in the engine. */
 static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     if (s->bound.explain != KL_EXPLAIN_NONE) {
@@ -35,12 +36,12 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
-        return !b->read_only; /* it is about the writes to come */
+        return !b->read_only; /* it affects only later writes */
     }
     if (s->step != NULL || can_be_taken_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;
     }
-    return !b->implicit && kl_plan_is_write(p); /* which the transaction refuses, and says why */
+    return !b->implicit && kl_plan_is_write(p); /* the open transaction rejects such a write with a specific error */
 }
 
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {

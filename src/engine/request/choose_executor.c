@@ -1,35 +1,39 @@
-/* Which executor reads the rows of a SELECT. No other place decides it.
+/* Chooses the executor for a SELECT. This is the only place where that choice is made.
  *
- *   here     the native executor on the request's loop. Nothing is handed over, but everybody else on the loop waits:
- *            it is for keys, for scans of few rows, and for joins that look up a few hundred
- *   native   the native executor in the query pool: longer scans of hot rows, and what may have to wait for a disk
- *   DuckDB   in the query pool: what the binder has no native plan for, joins and groups of many rows, and scans of
- *            many archived rows, which DuckDB reads from their Parquet files itself (read_parquet.c)
+ *   on loop  The native executor on the request's event loop. This avoids a thread switch but blocks the loop's other
+ *            requests, so it is used for key lookups, short scans, and joins with a few hundred lookups.
+ *   native   The native executor in the query pool, for longer scans of hot rows and reads that may wait for a disk.
+ *   DuckDB   DuckDB in the query pool, for queries without a native plan, joins and grouping over many rows, and
+ *            scans of many archived rows, which DuckDB reads directly from their Parquet files (read_parquet.c).
  *
- * It is asked on the loop, where only what is in memory can be known, and again in the query pool, where archived rows
- * can be counted. A scan that looked short on the loop ends with KL_E_COSTLY after KL__LOOP_SCAN_ROWS rows, and with
- * KL_E_ARCHIVED when it needs a file, before it has sent anything; it then begins again in the pool.
+ * The choice is made first on the event loop, using only information in memory, and again in the query pool, where
+ * archived rows can be counted. A scan that seemed short on the loop stops with KL_E_COSTLY after KL__LOOP_SCAN_ROWS
+ * rows, or with KL_E_ARCHIVED when it needs a file. It has sent nothing at that point, and restarts in the pool.
  *
- * Steps have a budget (enum kl_price) instead: on the loop that of such a scan, in the pool what DuckDB would take.
- * So a wrong guess costs twice the better way at most (docs/adr/065). */
+ * Plans with steps have a cost budget instead. On the loop it equals the cost of such a scan, and in the pool it is
+ * DuckDB's estimated cost. A wrong estimate therefore costs at most twice as much as the better choice
+ * (docs/adr/065). */
 #include "engine/index/vector.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
 #include "sql/exec/stages.h"
 
 #define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_PRICE_STORED_ENTRY)
-#define LOOP_PLAN_BYTES ((size_t)256 << 10) /* a larger plan has too many expressions to evaluate for each row */
-#define STORED_ROW 3                        /* of a scan of the store, or of files */
-#define ARCHIVED_ENTRY 20                   /* its row is in a block that may have to be read first */
-#define COUNTED_ROWS 128                    /* a partition that is not in memory is counted up to here */
-#define UNCOUNTED_ROWS 20000                /* and is taken to have so many, unless its keys fill more of the disk */
-#define KEY_BYTES 12                        /* there */
-#define GROUPED_ROWS 8000                   /* from which on DuckDB is quicker to make groups */
-#define DUCKDB_GROUPS 8                     /* it scans so many rows in memory while one is grouped natively */
-#define TIED_FACTOR 4     /* DuckDB answers a query for each outer row by hashing and sorting all rows */
-#define LEVELS_FACTOR 100 /* it reads the tables of a recursion again for each level */
+/* a larger plan has too many expressions per row to run on the event loop */
+#define LOOP_PLAN_BYTES ((size_t)256 << 10)
+#define STORED_ROW 3      /* cost of one row in a scan of the store or of files */
+#define ARCHIVED_ENTRY 20 /* cost of an index entry whose row is in an archived block that may have to be read first */
+#define COUNTED_ROWS 128  /* the rows of an uncached partition are counted up to this number */
+/* assumed row count of a larger partition, unless the size of its keys on disk suggests more */
+#define UNCOUNTED_ROWS 20000
+#define KEY_BYTES 12      /* estimated size of one primary key entry on disk */
+#define GROUPED_ROWS 8000 /* number of rows from which DuckDB groups faster than the native executor */
+#define DUCKDB_GROUPS 8   /* number of in-memory rows that DuckDB scans while the native executor groups one row */
+/* cost factor for correlated subqueries, which DuckDB evaluates by hashing and sorting all rows */
+#define TIED_FACTOR 4
+#define LEVELS_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
 
-/* ---- prices ---- */
+/* ---- cost estimates, in the units of enum kl_price ---- */
 
 struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl_table *t) {
     if (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE) {
@@ -45,7 +49,7 @@ struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl
         KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_files = archived};
 }
 
-/* By its primary key, which has an entry for archived rows too. */
+/* Estimates the number of rows in a partition from its primary key index, which has entries for archived rows too. */
 static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct kl_scope *scope) {
     struct kl_store *store = r->e->o.store;
     struct kl_key from, to;
@@ -66,6 +70,8 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
     return KL_MAX(UNCOUNTED_ROWS, bytes / KEY_BYTES);
 }
 
+/* Estimates the number of rows in the caller's partition from the partition cache, the archived segments, or the
+ * primary key index. */
 static uint64_t find_rows(struct kl__run *r, struct kl_table *t) {
     if (t->id >= KL_ROWS_TABLE_BASE) {
         return r->no_rows ? 0 : r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
@@ -98,7 +104,7 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
     return rows;
 }
 
-/* How often DuckDB is taken to go over the rows of its tables. */
+/* Estimates how many times DuckDB passes over the rows of the plan's tables. */
 static uint64_t passes_of(const struct kl_plan *p) {
     uint64_t passes = p->n_queries > 0 ? TIED_FACTOR : 1;
     for (size_t i = 0; i < p->n_steps; i++) {
@@ -111,7 +117,7 @@ static uint64_t passes_of(const struct kl_plan *p) {
     return passes;
 }
 
-/* What moves a sequence is never begun twice. */
+/* A query that advances a sequence has no budget in the query pool, because it must not restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
     if (r->here) {
         return LOOP_BUDGET;
@@ -126,11 +132,13 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
     uint64_t passes = passes_of(p);
-    price = passes > 1 ? price * passes : price + price / 2; /* at least it joins or groups what it scans */
+    /* DuckDB at least joins or groups the rows that it scans */
+    price = passes > 1 ? price * passes : price + price / 2;
     return KL_PRICE_DUCKDB * p->query->duck->n_scans + price;
 }
 
-/* DuckDB reads all rows for a DISTINCT that a LIMIT may end early, and is slow to find the best row of DISTINCT ON. */
+/* Returns true if a DISTINCT is faster in the native executor. DuckDB reads all rows even if a LIMIT could stop early,
+ * and is slow to find the first row of each DISTINCT ON group. */
 static bool is_distinct_quicker(const struct kl_select *sel) {
     const struct kl_stages *s = sel->stages;
     return s != NULL && !s->grouped && s->n_windows == 0 &&
@@ -143,7 +151,8 @@ static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
            find_rows(r, p->table) >= GROUPED_ROWS;
 }
 
-/* In memory the native filter is the quicker one, and how many rows pass it only running it tells. */
+/* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
+ * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
     if (p->table == NULL || p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows || r->here) {
         return UINT64_MAX;
@@ -157,13 +166,15 @@ uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl
     return ways[kl_eval_pick(ev, KL_LEN(ways), 0)];
 }
 
-/* ---- where ---- */
+/* ---- choosing the executor ---- */
 
 static bool may_read_here(const struct kl_table *t) {
-    if (t->type == KL_TABLE_STREAM) { /* all its rows are copied, and a shared one has everybody's */
+    if (t->type == KL_TABLE_STREAM) {
+        /* A scan copies all rows of the partition, and a shared STREAM table holds the rows of all users. */
         return !kl_table_is_shared(t);
     }
-    return t->type != KL_TABLE_SYSTEM || t->id == KL_SYS_QUERIES; /* that must answer while the pool is busy */
+    /* system.queries must stay available while the query pool is busy. */
+    return t->type != KL_TABLE_SYSTEM || t->id == KL_SYS_QUERIES;
 }
 
 static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
@@ -181,6 +192,7 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
                                                            r->ctx.session->user) <= LOOP_BUDGET / 2);
 }
 
+/* Returns true if a plan is expected to be short enough to run on the event loop. */
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
     if (p->arena.used > LOOP_PLAN_BYTES) {
@@ -196,13 +208,14 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
         return may_read_here(p->table);
     }
     if (a->nearest != NULL && kl__vector_knows(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
-        return false; /* a graph may keep its readers waiting, and is there for many rows */
+        return false; /* a vector index graph may block its readers, and exists only for large partitions */
     }
     return !kl_access_reads_all(a) || a->ordered ||
            kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) <= KL__LOOP_SCAN_ROWS;
 }
 
-/* Fewer are read in blocks, which stay in memory. */
+/* Returns true if the query scans enough archived rows for DuckDB to read their files directly. Fewer rows are read
+ * through cached blocks. */
 static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch) {
     const struct kl_plan *p = b->plan;
     const struct kl_access_path *a = &p->access;
@@ -232,7 +245,7 @@ enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b,
         return KL__READ_DUCKDB;
     }
     KL_ASSERT(b->plan->kind == KL_PLAN_SELECT);
-    if (b->as_of_us != 0) { /* nothing in memory tells how many rows have changed since */
+    if (b->as_of_us != 0) { /* The number of rows changed since the AS OF timestamp cannot be estimated from memory. */
         return KL__READ_NATIVE;
     }
     if (on_loop) {

@@ -1,5 +1,5 @@
-/* The columns of KalamDB's own statements that answer with rows. They stand in one place because a statement is
- * described before it runs. */
+/* The result columns of KalamDB-specific statements that return rows. They are defined in one place because a statement
+ * can be described before it runs. */
 #include "engine/request/run.h"
 
 #define COLUMN(name, type)                                                                                             \

@@ -1,5 +1,5 @@
-/* PostgreSQL's command tags. A statement that counts rows has the tag of its plan. Every other one has its first words,
- * in PostgreSQL's spelling: drivers and ORMs compare them. */
+/* Builds PostgreSQL command tags. A statement with a row count gets the tag of its plan kind. Any other statement is
+ * tagged with its first words in PostgreSQL's spelling, because drivers and ORMs compare the tags. */
 #include "engine/request/run.h"
 
 static bool is_one_of(struct kl_slice word, const char *const *list, size_t n) {
@@ -26,7 +26,8 @@ static void put_word(struct kl_slice word, struct kl_buf *out) {
     }
 }
 
-/* CREATE UNIQUE INDEX is CREATE INDEX. */
+/* Appends the tag formed by a statement's first words. Modifiers are dropped, so CREATE UNIQUE INDEX becomes CREATE
+ * INDEX. */
 static void put_words(struct kl_slice text, struct kl_buf *out) {
     static const char *const verbs[] = {"create", "alter", "drop"};
     static const char *const adjectives[] = {
@@ -47,7 +48,7 @@ static void put_words(struct kl_slice text, struct kl_buf *out) {
     put_word(kl_slice_ieq_str(next.text, "table") ? next.text : t.text, out);
 }
 
-/* NULL: it has no count. */
+/* Returns the tag prefix of a statement whose tag includes a row count, or NULL for other statements. */
 static const char *counted_tag(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     switch (s->is_bound && s->bound.explain == KL_EXPLAIN_NONE ? p->kind : KL_PLAN_SET) {
@@ -73,7 +74,7 @@ static const char *counted_tag(const struct kl__stmt *s) {
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out) {
     const struct kl__run *r = x->run;
     size_t i = x->statement;
-    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) { /* the last of its steps */
+    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) { /* find the statement's last step */
         i++;
     }
     const struct kl__stmt *s = &r->stmts[i];

@@ -1,53 +1,54 @@
-/* COPY .. FROM STDIN: rows from the text that follows the statement.
+/* COPY .. FROM STDIN, which inserts rows from the text that follows the statement.
  *
- * Three things go on at once, for as long as the text comes, and the loop sees to what is next:
+ * Three stages run concurrently until the input ends, and the event loop schedules them:
  *
- *     loop    asks the request for a piece of text         (kl_feed)
- *     pool    makes a batch of rows of the piece before    (copy_rows.c)
- *     pool    inserts the batch before that, like any long INSERT, and a writer commits it    (beside.c)
+ *     loop    reads a chunk of input from the request (kl_feed)
+ *     pool    parses the previous chunk into a batch of rows (copy_rows.c)
+ *     pool    inserts the previous batch like any long INSERT, and a writer commits it (optimistic.c)
  *
- * So an import is not atomic: it is as many commits as batches, each some milliseconds of its writer's time, and
- * others have their turns in between. Live queries and topics get its rows batch after batch. In memory there are two
- * pieces and two batches, however long the text is; whoever sends faster waits.
+ * An import is therefore not atomic. Each batch is a separate commit that takes a few milliseconds of its writer's
+ * time, and other writes run in between. Live queries and topics receive the rows batch by batch. Only two chunks and
+ * two batches are in memory regardless of the input size, so a client that sends faster must wait.
  *
- * Rows that cannot go in are left out and told, or the first of them ends the import. How far it came is kept under
- * the request's Idempotency-Key (import_position.c). */
+ * Rows that cannot be inserted are either skipped and reported, or the first one ends the import. The progress of the
+ * import is stored under the request's Idempotency-Key (import_position.c). */
 #include "engine/request/copy.h"
 #include "engine/request/once.h"
 
 #include <stdlib.h>
 
 #define PIECE_MAX ((size_t)4 << 20)
-/* Of a batch: 4 ms of the writer's time while others wait for it, and 16 ms, with fewer syncs, while nobody does. */
+/* Rows per batch. A batch takes about 4 ms of the writer's time while other writes are waiting, and otherwise 16 ms,
+ * which needs fewer syncs. */
 #define ROWS_AMONG_OTHERS 2000
 #define ROWS_ALONE 8000
 
 struct kl__copy {
     struct kl__run *r;
-    struct kl_bound insert; /* its plan is the statement's */
-    /* the loop's */
-    struct kl_buf pieces[2]; /* one that comes or has come, one that is made into rows */
+    struct kl_bound insert; /* the INSERT inside the COPY statement's plan, from which it is borrowed */
+    /* fields owned by the event loop */
+    struct kl_buf pieces[2]; /* [0] is being received or has arrived, and [1] is being parsed */
     bool reading, arrived, last;
     bool filling_now, writing_now;
-    enum kl_rc rc;     /* why it ends early, with r->err */
-    enum kl_rc filled; /* what kl__copy_fill answered; KL_E_AGAIN at first */
+    enum kl_rc rc;     /* error that ends the import early, with details in r->err */
+    enum kl_rc filled; /* last result of kl__copy_parse_batch; initially KL_E_AGAIN */
     bool deciding;
-    struct kl_plan *plan; /* as it was bound first; counted: the text is read by it */
+    struct kl_plan *plan; /* the plan from the first binding, which the parser uses; holds a reference */
     struct kl__copy_batch batches[2], *filling, *writing;
     unsigned retries;
-    bool others_before; /* in the commit before */
-    /* the pool's while filling_now */
+    bool others_before; /* true if other writes were waiting for the writer during the previous commit */
+    /* fields owned by the query pool while `parsing` is true */
     struct kl_turn turn;
     struct kl__copy_text text;
     struct kl_err text_err;
-    bool claimed; /* the Idempotency-Key */
-    /* while writing_now: of whoever has the batch */
+    bool claimed; /* true once the Idempotency-Key has been claimed */
+    /* fields owned by the thread that is writing the batch while writing_now is true */
     struct kl__beside beside;
     struct kl__txn_shard shard;
     struct kl__refusals refusals;
     struct kl__import_position place;
-    bool others; /* waited for the writer, too */
-    struct {     /* the same, as of the last commit */
+    bool others; /* true if other writes were also waiting for the writer */
+    struct {     /* the import position as of the last commit */
         uint64_t end, rows;
         size_t n_left_out;
     } done;
@@ -55,7 +56,7 @@ struct kl__copy {
 
 static void go_on(struct kl__copy *c);
 
-/* ---- the end ---- */
+/* ---- ending the import ---- */
 
 static const struct kl_sink_col left_out_columns[] = {
     {KL_S("row"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
@@ -68,7 +69,7 @@ static int by_row(const void *a, const void *b) {
     return x->row < y->row ? -1 : x->row > y->row;
 }
 
-/* A second result, when there are any. */
+/* Sends the skipped rows as a second result, if there are any. */
 static enum kl_rc tell_left_out(struct kl__copy *c, struct kl_err *err) {
     struct kl_sink *to = c->r->x->sink;
     uint64_t n = 0;
@@ -90,6 +91,7 @@ static enum kl_rc tell_left_out(struct kl__copy *c, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Reports the result of the import, frees its state, and resumes the request. */
 static void end_copy(struct kl__copy *c) {
     struct kl__run *r = c->r;
     if (c->rc == KL_OK) {
@@ -114,7 +116,7 @@ static void end_copy(struct kl__copy *c) {
     r->go_on(r);
 }
 
-/* The first reason counts. */
+/* Records the error that ends the import. Only the first error is kept. */
 static void fail_copy(struct kl__copy *c, enum kl_rc rc, const struct kl_err *err) {
     if (c->rc == KL_OK) {
         c->rc = rc;
@@ -125,7 +127,7 @@ static void fail_copy(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
     }
 }
 
-/* ---- text that comes ---- */
+/* ---- receiving input ---- */
 
 static void take_piece(struct kl_feed *f, bool last, enum kl_rc rc, const struct kl_err *err) {
     struct kl__copy *c = f->reader;
@@ -138,7 +140,7 @@ static void take_piece(struct kl_feed *f, bool last, enum kl_rc rc, const struct
     go_on(c);
 }
 
-/* ---- text becomes rows ---- */
+/* ---- parsing input into rows ---- */
 
 static void filled(struct kl_task *t) {
     struct kl__copy *c = KL_CONTAINER_OF(t, struct kl__copy, turn.task);
@@ -148,13 +150,15 @@ static void filled(struct kl_task *t) {
 
 static bool is_empty(const struct kl__copy_batch *b) { return b->rows->n == 0 && b->faults.n == 0; }
 
+/* Parses the pending chunk into the next batch, claims the Idempotency-Key if necessary, and returns to the event loop.
+ * Runs in the query pool. */
 static void fill_in_pool(struct kl_task *t) {
     struct kl__copy *c = KL_CONTAINER_OF(t, struct kl__copy, turn.task);
     c->filled = kl__copy_text_add(&c->text, kl_buf_view(&c->pieces[1]), &c->text_err);
     kl_buf_clear(&c->pieces[1]);
     c->filled = c->filled == KL_OK ? kl__copy_fill(&c->text, c->filling, &c->text_err) : c->filled;
     if (c->place.kept && !c->claimed && !is_empty(c->filling)) {
-        /* There are rows to write: nobody else may have the request's Idempotency-Key. */
+        /* Claim the Idempotency-Key before the first row is written, so that no other request can use it. */
         const struct kl__run *r = c->r;
         struct kl_err err;
         enum kl_rc rc = kl__once_claim(r, r->stmts[r->i].session.user, &err);
@@ -169,7 +173,8 @@ static void fill_in_pool(struct kl_task *t) {
     kl_loop_post(c->r->l->loop, &c->turn.task);
 }
 
-/* Takes the next piece when there is no row left in the one before. */
+/* Starts parsing the next batch in the query pool. Switches to the next chunk if the previous one has no complete row
+ * left. */
 static void fill_batch(struct kl__copy *c) {
     size_t left_out = c->done.n_left_out + c->filling->faults.n + (c->writing_now ? c->writing->faults.n : 0);
     if (c->filled == KL_E_AGAIN) {
@@ -186,7 +191,7 @@ static void fill_batch(struct kl__copy *c) {
     kl_engine_pool_post_for(c->r->e, &c->turn, c->r->x->session.actor);
 }
 
-/* ---- rows go into the table ---- */
+/* ---- inserting rows ---- */
 
 static void note_left_out(struct kl__copy *c, const struct kl__copy_batch *b, uint64_t end) {
     const struct kl__refusals *f = &c->refusals;
@@ -202,12 +207,13 @@ static void note_left_out(struct kl__copy *c, const struct kl__copy_batch *b, ui
     }
 }
 
-/* When the rows are in the batch: of a workspace, or (STREAM) of the writer. */
+/* Updates the import position and stores it with the rows. Called once the rows are in the batch of a workspace or, for
+ * a STREAM table, of the writer. */
 static enum kl_rc keep_place(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl__copy *c = KL_CONTAINER_OF(x, struct kl__run, write)->copy;
     const struct kl__copy_batch *b = c->writing;
     const struct kl__refusals *f = &c->refusals;
-    kl__left_outs_cut(&c->place.left_out, c->done.n_left_out); /* it may run again */
+    kl__left_outs_cut(&c->place.left_out, c->done.n_left_out); /* the write may be a retry */
     c->others = w->kind == KL__ON_WRITER && (w->first != NULL || kl_mailbox_count(&w->box) > 0);
     c->place.end = f->ended ? b->places[f->all[f->n - 1].row].row - 1 : b->end;
     c->place.rows = c->done.rows + x->affected;
@@ -217,7 +223,8 @@ static enum kl_rc keep_place(struct kl__write *x, struct kl__writer *w, struct k
 
 static void write_batch(struct kl__copy *c);
 
-/* The table has changed. The text is read for the columns that it had. */
+/* Binds the statement again after its table has changed. Fails if the target columns differ, because the input is
+ * parsed for the original ones. */
 static enum kl_rc bind_again(struct kl__copy *c) {
     struct kl__run *r = c->r;
     struct kl__stmt *s = &r->stmts[r->i];
@@ -231,6 +238,8 @@ static enum kl_rc bind_again(struct kl__copy *c) {
                : kl_fail(r->err, KL_E_EXEC, "the columns of the table have changed");
 }
 
+/* Handles the result of writing a batch: retries it if the plan was stale, and otherwise records the progress or the
+ * error and continues the import. */
 static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_STALE_PLAN) {
         rc = bind_again(c);
@@ -282,11 +291,12 @@ static void stream_done(struct kl_task *t) {
     end_batch(r->copy, cmd->rc, &cmd->err);
 }
 
+/* Starts inserting the batch c->writing, optimistically or, for a STREAM table, directly on the writer thread. */
 static void write_batch(struct kl__copy *c) {
     struct kl__run *r = c->r;
     c->insert = (struct kl_bound){.plan = r->stmts[r->i].bound.plan->query};
     r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
-    r->ctx.now_us = r->ctx.statement_us = kl_clock_wall_us(); /* each batch is a transaction */
+    r->ctx.now_us = r->ctx.statement_us = kl_clock_wall_us(); /* each batch is its own transaction */
     kl__write_init(r, &c->insert, &r->write);
     r->write.given = c->writing->rows;
     r->write.refusals = &c->refusals;
@@ -296,7 +306,8 @@ static void write_batch(struct kl__copy *c) {
     if (t->type == KL_TABLE_STREAM) {
         r->write.cmd = (struct kl__cmd){
             .engine = r->e, .loop = r->l->loop, .shard = shard, .apply = kl__dml_apply, .finish = stream_done};
-        kl__cmd_post_always(&r->write.cmd); /* one at a time, of a statement that was accepted */
+        /* No queue limit is needed: the statement was already accepted, and it posts one command at a time. */
+        kl__cmd_post_always(&r->write.cmd);
         return;
     }
     c->shard.shard = kl__shard(r->e, shard);
@@ -305,13 +316,13 @@ static void write_batch(struct kl__copy *c) {
     kl__beside_start(r, &c->beside);
 }
 
-/* ---- what is next ---- */
+/* ---- scheduling ---- */
 
-/* The batch is full, or the last. Its text may have been read before rows of the one before were refused: together they
- * can be too many. */
+/* Starts writing a batch that is full or the last one. Fails the import if too many rows would be skipped, which can
+ * happen because the batch may have been parsed before rows of the previous one were rejected. */
 static void hand_over(struct kl__copy *c) {
     struct kl__copy_batch *full = c->filling;
-    size_t left = c->plan->copy->may_refuse - c->done.n_left_out; /* no more are left out than may be */
+    size_t left = c->plan->copy->may_refuse - c->done.n_left_out; /* number of rows that may still be skipped */
     if (full->faults.n > left) {
         const struct kl__left_out *l = &full->faults.all[left];
         struct kl_err why;
@@ -325,7 +336,7 @@ static void hand_over(struct kl__copy *c) {
     write_batch(c);
 }
 
-/* Starts one thing that can be done now. False: there is none. */
+/* Starts one stage that is ready to run. Returns false if there is none. */
 static bool start_next(struct kl__copy *c) {
     if (c->r->x->cancelled || c->r->e->stopping) {
         fail_copy(c, c->r->x->cancelled ? KL_E_CANCELLED : KL_E_SHUTTING_DOWN, NULL);
@@ -350,8 +361,10 @@ static bool start_next(struct kl__copy *c) {
     return false;
 }
 
+/* Starts all stages that are ready, and ends the import when it is complete or has failed. Called on the event loop
+ * whenever a stage finishes. */
 static void go_on(struct kl__copy *c) {
-    if (c->deciding) { /* a piece that has come at once */
+    if (c->deciding) { /* reentrant call from a read that completed immediately */
         return;
     }
     c->deciding = true;
@@ -367,13 +380,13 @@ static void go_on(struct kl__copy *c) {
     if (c->rc == KL_OK && c->filled != KL_E_END) {
         return;
     }
-    if (c->reading) { /* there is more text than is wanted */
+    if (c->reading) { /* the rest of the input is not needed */
         c->r->x->feed->stop(c->r->x->feed);
     }
     end_copy(c);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting the import ---- */
 
 static enum kl_rc find_place(struct kl__copy *c, struct kl_err *err) {
     uint64_t before = c->r->x->feed->rows_before;

@@ -1,82 +1,95 @@
-/* COPY .. FROM STDIN inside: what copy.c, copy_rows.c and import_position.c share. */
+/* Internal declarations for COPY .. FROM STDIN, shared by copy.c, copy_rows.c and import_position.c. */
 #ifndef KL_ENGINE_REQUEST_COPY_H
 #define KL_ENGINE_REQUEST_COPY_H
 
 #include "copy/copy.h"
 #include "engine/request/run.h"
 
-/* ---- rows that are left out ---- */
+/* ---- skipped rows ---- */
 struct kl__left_out {
-    uint64_t row, line; /* both from 1: in the import, in the text of this request */
+    uint64_t row, line; /* 1-based row number in the whole import, and 1-based line number in this request's input */
     char *why;
 };
 struct kl__left_outs {
     struct kl__left_out *all;
     size_t n, cap;
 };
+/* Appends a skipped row to the list. The reason is copied. */
 void kl__left_outs_add(struct kl__left_outs *l, uint64_t row, uint64_t line, const char *why);
-void kl__left_outs_cut(struct kl__left_outs *l, size_t n); /* after the first n */
-void kl__left_outs_clear(struct kl__left_outs *l);         /* of nothing too; keeps no memory */
+void kl__left_outs_cut(struct kl__left_outs *l, size_t n); /* Truncates the list to its first n entries. */
+/* Empties the list and frees its memory. The list may already be empty. */
+void kl__left_outs_clear(struct kl__left_outs *l);
 
-/* ---- rows that are committed together (copy_rows.c) ---- */
+/* ---- batches of rows that are committed together (copy_rows.c) ---- */
 struct kl__copy_batch {
     struct kl__rows *rows;
-    struct { /* of each: its number in the import, and where it begins in the text */
+    struct { /* for each row, its number in the import and the input line on which it starts */
         uint64_t row, line;
     } * places;
     size_t cap;
-    struct kl__left_outs faults; /* rows that are none */
-    uint64_t end;                /* number of the last row that is dealt with after this batch */
+    struct kl__left_outs faults; /* input rows that were skipped because they could not be parsed */
+    uint64_t end;                /* number of the last input row that has been processed once this batch is committed */
     struct kl_charge charge;
 };
 
-/* Text that becomes batches. Belongs to one thread at a time. */
+/* Parser state that turns the input text into batches of rows. Only one thread may use it at a time. */
 struct kl__copy_text {
     const struct kl_plan_copy *o;
     struct kl_copy_input in;
     struct kl_copy_reader reader;
-    struct kl_copy_columns columns; /* that are written: the targets of the INSERT */
-    struct kl_copy_columns names;   /* of the values in a row, when a line names them */
-    uint16_t *places;               /* in `columns`, of each value; NULL: the same */
-    struct kl_val *vals;            /* of one row */
-    struct kl_charge charge;        /* for the text that is in memory */
+    struct kl_copy_columns columns; /* columns to write, which are the targets of the INSERT */
+    struct kl_copy_columns names;   /* column names from the header line, if values are matched to columns by name */
+    uint16_t *places;        /* for each value of an input row, its index in `columns`; NULL if the order is the same */
+    struct kl_val *vals;     /* values of the row that is being parsed */
+    struct kl_charge charge; /* accounts for the memory of the buffered input */
     size_t charged;
     bool begun;
-    uint64_t row;   /* number of the last one that was read */
-    uint64_t taken; /* those up to here were dealt with before */
+    uint64_t row;   /* number of the last row that was read */
+    uint64_t taken; /* rows up to this number were processed by an earlier request and are skipped */
     size_t may_refuse;
-    size_t batch_rows; /* that make a batch full */
+    size_t batch_rows; /* number of rows at which a batch is full */
 };
+/* Initializes a zeroed parser for the COPY plan p, which must outlive it. Memory is charged to the same budget and user
+ * as `like`, which may be NULL. */
 void kl__copy_text_init(struct kl__copy_text *t, const struct kl_plan *p, const struct kl_charge *like);
+/* Frees the parser's memory and ends its charge. */
 void kl__copy_text_deinit(struct kl__copy_text *t);
-/* The next piece of it. */
+/* Appends the next chunk of input to the parser. Fails if the encoding cannot be decoded or the memory budget is
+ * exceeded. */
 enum kl_rc kl__copy_text_add(struct kl__copy_text *t, struct kl_slice piece, struct kl_err *err);
-/* Adds rows until the batch is full (KL_OK), the text is at its end (KL_E_END) or ends in a row (KL_E_AGAIN). Anything
- * else ends the import behind the rows of the batch. */
+/* Parses rows into the batch. Returns KL_OK when the batch is full, KL_E_END at the end of the input, or KL_E_AGAIN if
+ * more input is needed. Any other result ends the import after the rows that are already in the batch. */
 enum kl_rc kl__copy_fill(struct kl__copy_text *t, struct kl__copy_batch *b, struct kl_err *err);
+/* Initializes a zeroed batch. Memory is charged to the same budget and user as `like`, which may be NULL. */
 void kl__copy_batch_init(struct kl__copy_batch *b, const struct kl_charge *like);
+/* Removes the rows and parse errors from a batch so that it can be reused. */
 void kl__copy_batch_clear(struct kl__copy_batch *b);
+/* Frees the batch's memory and ends its charge. */
 void kl__copy_batch_deinit(struct kl__copy_batch *b);
+/* Returns true if the target columns of the COPY plan p have the same names and types as `columns`. */
 bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct kl_plan *p);
 
-/* ---- how far an import is (import_position.c) ---- */
+/* ---- progress of an import (import_position.c) ---- */
 struct kl__import_position {
-    bool kept; /* under an Idempotency-Key */
+    bool kept; /* true if the position is stored, which requires an Idempotency-Key */
     struct kl_key key;
     uint8_t asked[32];
-    uint64_t end;  /* number of the last row that was dealt with */
-    uint64_t rows; /* of them, that are in the table */
+    uint64_t end;  /* number of the last input row that has been processed */
+    uint64_t rows; /* number of processed rows that were inserted into the table */
     struct kl__left_outs left_out;
 };
-/* What is known under the request's key; nothing without one. */
+/* Loads the position that is stored under the request's Idempotency-Key. Leaves *p unchanged if the request has no key.
+ * Returns KL_E_KEY_REUSED if the key was used for a different request. */
 enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__run *r, struct kl_err *err);
-/* In a workspace: notes it in the batch of the rows, where was_end stood. KL_E_OVERLOADED: another request is at the
- * same import. */
+/* Writes the new position into the workspace batch that holds the imported rows. Returns KL_E_OVERLOADED if the stored
+ * position is no longer was_end, which means that another request is running the same import. */
 enum kl_rc kl__import_position_move(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err);
+/* Frees the position's list of skipped rows. */
 void kl__import_position_deinit(struct kl__import_position *p);
 
-/* Starts the statement, ends in r->go_on. On the loop. (copy.c) */
+/* Starts a COPY .. FROM STDIN statement, and calls r->resume when it has finished. Called on the event loop. Defined in
+ * copy.c. */
 void kl__copy_start(struct kl__run *r);
 
 #endif

@@ -1,14 +1,16 @@
-/* The text of COPY becomes typed rows, in batches that a writer takes in one step. In the query pool.
+/* Parses the input of COPY into batches of typed rows, each of which a writer commits in one step. Runs in the query
+ * pool.
  *
- * A value is read as INSERT reads it in quotes. One thing is different from PostgreSQL: an empty cell of CSV, which is
- * NULL, is the empty text in a column of texts that is NOT NULL, since many programs write both alike. */
+ * A value is parsed like a quoted literal in an INSERT. There is one difference from PostgreSQL: an empty CSV cell,
+ * which normally means NULL, becomes the empty string in a NOT NULL text column, because many programs write both the
+ * same way. */
 #include "engine/request/copy.h"
 
 #include <stdlib.h>
 
 #define BATCH_BYTES ((size_t)4 << 20)
 
-/* ---- rows that are left out ---- */
+/* ---- skipped rows ---- */
 
 void kl__left_outs_add(struct kl__left_outs *l, uint64_t row, uint64_t line, const char *why) {
     KL_GROW(l->all, l->cap, l->n + 1);
@@ -82,9 +84,9 @@ void kl__copy_text_deinit(struct kl__copy_text *t) {
     free(t->vals);
 }
 
-#define UTF8_GROWTH 3 /* a byte of Windows-1252 may take three */
+#define UTF8_GROWTH 3 /* one byte of Windows-1252 can expand to three bytes of UTF-8 */
 
-/* What a line without an end takes is the user's. */
+/* Buffered input is charged to the user, because an unterminated line can grow without bound. */
 enum kl_rc kl__copy_text_add(struct kl__copy_text *t, struct kl_slice piece, struct kl_err *err) {
     if (t->o->encoding != NULL && t->in.decoder == NULL) {
         KL_TRY(kl_copy_decode_from(&t->in, t->o->encoding, err));
@@ -111,7 +113,7 @@ bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct k
     return same;
 }
 
-/* The first line says which value belongs to which column. */
+/* Reads the header line and maps each of its names to a target column. */
 static enum kl_rc read_names(struct kl__copy_text *t, struct kl_err *err) {
     t->reader.names = &t->names;
     enum kl_rc rc = kl_copy_csv_header(&t->reader, err);
@@ -154,6 +156,8 @@ static enum kl_rc begin_text(struct kl__copy_text *t, struct kl_err *err) {
 
 /* ---- rows ---- */
 
+/* Converts one input cell to a value of the column's type. A NULL cell becomes the empty string in a NOT NULL text
+ * column. */
 static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_column *column,
     const struct kl_copy_cell *cell, struct kl_val *ret, struct kl_err *err) {
     bool is_text = column->type.id == KL_T_TEXT;
@@ -166,7 +170,8 @@ static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_colum
         return KL_OK;
     }
     if (memchr(cell->text.ptr, '\0', cell->text.len) != NULL ||
-        (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) { /* its escapes can make any byte */
+        (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
+        /* escapes in the text format can produce any byte */
         return kl_fail(err, KL_E_TYPE, "it is not valid UTF-8, or has a byte 0");
     }
     if (is_text) {
@@ -176,7 +181,7 @@ static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_colum
     return kl_val_parse(column->type, cell->text, &t->reader.arena, ret, err);
 }
 
-/* KL_E_TYPE: it is no row, and err says why. */
+/* Converts the cells of an input row into t->vals. Returns KL_E_TYPE, with the reason in err, if the row is invalid. */
 static enum kl_rc read_values(struct kl__copy_text *t, const struct kl_copy_row *row, struct kl_err *err) {
     if (row->fault != NULL) {
         return kl_fail(err, KL_E_TYPE, "%s", row->fault);
@@ -195,6 +200,8 @@ static enum kl_rc read_values(struct kl__copy_text *t, const struct kl_copy_row 
     return KL_OK;
 }
 
+/* Adds an input row to the batch. An invalid row is recorded as skipped if the limit allows it, and fails the import
+ * otherwise. */
 static enum kl_rc add_row(
     struct kl__copy_text *t, struct kl__copy_batch *b, const struct kl_copy_row *row, struct kl_err *err) {
     struct kl_err why;

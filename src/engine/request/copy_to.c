@@ -1,8 +1,8 @@
-/* COPY .. TO STORAGE: the rows of a query into a file of a storage.
+/* COPY .. TO STORAGE, which writes the rows of a query to a file in a storage.
  *
- * DuckDB runs the query and writes the file as rows come, in the temporary folder, so its size has no limit but the
- * disk's. Then it takes its place, whole: a folder on the same disk gets the file itself, any other storage a copy. Who
- * is first to claim a path writes it. */
+ * DuckDB runs the query and streams the rows to a file in the temporary directory, so the size is limited only by the
+ * disk. The complete file is then moved into place if the storage is a directory on the same disk, and copied
+ * otherwise. If several statements write the same path, the first one to claim it wins. */
 #include "engine/request/data_files.h"
 #include "engine/scan/storages.h"
 
@@ -13,7 +13,7 @@ struct copy {
     struct kl__run *run;
     const struct kl_plan_file *to;
     struct kl__data_files *files;
-    struct kl_buf select; /* its columns */
+    struct kl_buf select; /* select list of the output columns */
     size_t n;
     uint64_t rows;
     char path[KL__DATA_PATH_BYTES], file[KL__SEGMENT_PATH_BYTES];
@@ -22,16 +22,16 @@ struct copy {
 static enum kl_rc no_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) { return KL_OK; }
 static void no_end(struct kl_sink *s, uint64_t n) {}
 
-/* ---- the columns ---- */
+/* ---- choosing the columns ---- */
 
-#define GROUP_BYTES ((size_t)64 << 20) /* of a row group, which is made in memory */
+#define GROUP_BYTES ((size_t)64 << 20) /* maximum size of a Parquet row group, which is built in memory */
 
-/* Two of one name are told apart by now. */
+/* Builds the select list from the query's result columns. Duplicate column names have already been made unique. */
 static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct copy *c = KL_CONTAINER_OF(s, struct copy, sink);
     for (size_t i = 0; i < n; i++) {
-        /* In a way that other programs read: embeddings as lists (kl_duck_copy_select says why), bytes in texts as
-         * \x1f, what DuckDB lacks as text. */
+        /* Use forms that other programs can read: lists for embeddings (see kl_duck_copy_select), hex strings such as
+         * \x1f for bytes in text formats, and text for types that DuckDB lacks. */
         bool text = c->to->format != KL_DATA_PARQUET;
         const char *form = cols[i].type.id == KL_T_EMBEDDING       ? "%sCAST(c%zu AS FLOAT[]) AS "
                            : kl_duck_lacks(cols[i].type.id)        ? "%sCAST(c%zu AS VARCHAR) AS "
@@ -51,8 +51,10 @@ static enum kl_rc find_columns(struct copy *c, const struct kl_bound *q, struct 
     return c->n > 0 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "the query did not say which columns it has");
 }
 
-/* ---- the rows ---- */
+/* ---- writing the rows ---- */
 
+/* Appends the options of DuckDB's COPY statement for the file's format. `memory` is the query memory limit, which
+ * bounds the size of a Parquet row group. */
 static void put_options(const struct kl_plan_file *f, size_t memory, struct kl_buf *out) {
     if (f->format == KL_DATA_PARQUET) {
         kl_buf_printf(out, "FORMAT parquet, ROW_GROUP_SIZE_BYTES %zu, COMPRESSION %s",
@@ -77,6 +79,8 @@ static enum kl_rc no_begin(struct kl_sink *s, const struct kl_sink_col *cols, si
     return KL_OK;
 }
 
+/* Runs the query inside a DuckDB COPY statement that writes the temporary file c->file, and stores the row count in
+ * c->rows. */
 static enum kl_rc write_rows(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
     struct kl_buf before = {0}, after = {0};
     c->sink = (struct kl_sink){no_begin, take_count, no_end, NULL};
@@ -103,7 +107,7 @@ static enum kl_rc write_rows(struct copy *c, const struct kl_bound *q, struct kl
     return rc;
 }
 
-/* ---- its place ---- */
+/* ---- moving the file into the storage ---- */
 
 static enum kl_rc check_free(struct copy *c, struct kl_blob *b, struct kl_err *err) {
     uint64_t bytes;
@@ -121,6 +125,8 @@ static enum kl_rc check_free(struct copy *c, struct kl_blob *b, struct kl_err *e
     return KL_E_EXISTS;
 }
 
+/* Writes the query's rows to a temporary file and moves it into the storage. Fails if the target exists, unless
+ * OVERWRITE was specified. */
 static enum kl_rc copy_rows(
     struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_blob *b, struct kl_err *err) {
     KL_TRY(check_free(c, b, err));
@@ -131,13 +137,15 @@ static enum kl_rc copy_rows(
     rc = rc == KL_OK ? write_rows(c, q, w, err) : rc;
     c->run->files = NULL;
     KL_TRY(rc);
-    KL_TRY(check_free(c, b, err)); /* somebody else may have put one there */
+    KL_TRY(check_free(c, b, err)); /* another client may have created the file in the meantime */
     kl_pool_wait_begin();
     rc = kl_blob_move_file(b, c->path, c->file, &c->run->ctx.until, err);
     kl_pool_wait_end();
     return rc;
 }
 
+/* Opens the storage and writes the file while holding a claim on its path. Returns KL_E_CONFLICT if another statement
+ * has the claim. */
 static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
     struct kl_engine *e = c->run->e;
     const char *storage = c->to->storage.ptr;

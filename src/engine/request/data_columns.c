@@ -12,23 +12,26 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-/* DuckDB looks for the form of a file in its first lines, or in so much of a line that does not end. It does so dozens
- * of times, and cannot be interrupted meanwhile. A line has at most 2,000,000 bytes. */
+/* Size of DuckDB's CSV buffer. DuckDB detects a file's dialect from its first lines, or from this many bytes of an
+ * unterminated line. It makes dozens of such passes and cannot be interrupted during them. A line has at most 2,000,000
+ * bytes. */
 #define CSV_BUFFER_BYTES 2100000
 #define DECIMAL_DIGITS 38
 
 struct column {
     struct kl_slice name;
-    uint8_t inferred; /* BIGINT, DOUBLE, TIMESTAMP or JSON if DuckDB's type can round like that one; else KL_T_NULL */
-    bool as_text;     /* it is read as text */
-    bool is_rounded;  /* by DuckDB's type */
+    /* BIGINT, DOUBLE, TIMESTAMP or JSON if the type that DuckDB inferred can round values like that type; otherwise
+     * KL_T_NULL */
+    uint8_t inferred;
+    bool as_text;    /* true if the column is read as text */
+    bool is_rounded; /* true if DuckDB's inferred type would round a value */
     bool exceeds_double, exceeds_decimal;
-    int64_t whole, scale; /* the most digits before and after the point */
+    int64_t whole, scale; /* maximum number of digits before and after the decimal point */
 };
 
 struct columns {
     struct kl_sink sink;
-    struct kl_arena arena; /* names */
+    struct kl_arena arena; /* holds the column names */
     struct column *at;
     size_t n, cap;
 };
@@ -47,7 +50,7 @@ static void put_reader(const struct kl__data_reader *r, const struct columns *c,
     const struct kl_plan_file *file = r->file;
     kl_buf_printf(out, "%s(%.*s, hive_partitioning = false%s", readers[file->format], KL_FMT(r->files),
         r->has_several ? ", union_by_name = true" : "");
-    if (file->format == KL_DATA_CSV) { /* "" is an empty text, nothing is NULL */
+    if (file->format == KL_DATA_CSV) { /* a quoted empty cell is an empty string, and an unquoted one is NULL */
         kl_buf_printf(out, ", allow_quoted_nulls = false, buffer_size = %d", CSV_BUFFER_BYTES);
         kl_buf_puts(out, file->all_text ? ", all_varchar = true" : "");
         if (file->header != KL_HEADER_UNSAID) {
@@ -69,7 +72,7 @@ static void put_reader(const struct kl__data_reader *r, const struct columns *c,
     kl_buf_putc(out, ')');
 }
 
-/* Appends the FROM clause. `typed` says whether a column with DuckDB's own type is selected. */
+/* Appends the FROM clause. `typed` must be true if any selected column uses the type that DuckDB inferred. */
 static void put_from(const struct kl__data_reader *r, const struct columns *c, bool typed, struct kl_buf *out) {
     bool needs_objects = false;
     for (size_t i = 0; i < c->n; i++) {
@@ -85,7 +88,7 @@ static void put_from(const struct kl__data_reader *r, const struct columns *c, b
     }
 }
 
-/* Appends the value of a column, as text if it is read that way. */
+/* Appends the expression for a column's value, which yields text if the column is read as text. */
 static void put_value(
     const struct kl__data_reader *r, const struct columns *c, const struct column *col, struct kl_buf *out) {
     if (!col->as_text || r->file->format != KL_DATA_JSON) {
@@ -154,7 +157,7 @@ static uint8_t classify(struct kl_slice type) {
     return KL_T_NULL;
 }
 
-/* Takes a row of DESCRIBE, which begins with a name and a type. */
+/* Adds the column that a row of DuckDB's DESCRIBE output describes. The row starts with the name and the type. */
 static enum kl_rc take_column(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct columns *c = KL_CONTAINER_OF(s, struct columns, sink);
     struct kl_slice name = kl_arena_dup(&c->arena, kl_val_slice(&vals[0]));

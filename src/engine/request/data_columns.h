@@ -1,4 +1,4 @@
-/* The columns of data files, with types that preserve every digit. See data_columns.c. */
+/* Chooses column types for data files so that no digits are lost. See data_columns.c. */
 #ifndef KL_ENGINE_REQUEST_DATA_COLUMNS_H
 #define KL_ENGINE_REQUEST_DATA_COLUMNS_H
 
@@ -9,9 +9,9 @@
 struct kl__data_reader {
     struct kl_duck *duck;
     const struct kl_plan_file *file;
-    struct kl_slice files; /* their paths, as a list in SQL */
-    bool has_several;      /* files, whose columns are matched by name */
-    uint64_t plan_id;      /* not used for any other query of the instance */
+    struct kl_slice files; /* paths of the files, written as an SQL list */
+    bool has_several;      /* true if there are several files; their columns are then matched by name */
+    uint64_t plan_id;      /* plan ID that no other query on the DuckDB instance uses */
     struct kl_until until;
 };
 /* Appends a subquery in DuckDB's SQL that returns the rows of the files. Called in the query pool. */

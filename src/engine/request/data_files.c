@@ -1,13 +1,14 @@
-/* The DuckDB instance of a statement that reads or writes files in storages.
+/* The DuckDB instance for a statement that reads or writes files in storages.
  *
- * It is made for the statement, and reaches one folder, which has links to the files that the statement names, or
- * copies of them. The query's text has kl_file_n() where they are read; that becomes
+ * The instance is created for the statement and can access one temporary directory, which holds links to, or copies of,
+ * the files that the statement names. The query text contains kl_file_n() wherever files are read, which is replaced
+ * with
  *
  *     (SELECT "a", CAST("b" AS JSON) AS "b" FROM read_parquet(['..', '..']))
  *
- * with the columns that data_columns.c chooses.
+ * using the columns that data_columns.c chooses.
  *
- * A file that breaks the instance breaks nothing else. */
+ * Because the instance is private, a file that makes it fail does not affect other statements. */
 #include "engine/request/data_files.h"
 #include "engine/request/data_columns.h"
 #include "engine/request/read_parquet.h"
@@ -20,16 +21,16 @@
 struct kl__data_files {
     struct kl__run *run;
     char *folder;
-    const char *folders[4]; /* that the instance reaches */
+    const char *folders[4]; /* directories that the instance may access */
     struct kl__data_list list;
     struct kl_duck *duck;
     struct kl_buf relations[KL_PLAN_FILES_MAX];
     size_t n_relations;
     const char *before, *after;
-    uint64_t texts; /* so far */
+    uint64_t texts; /* number of plan IDs assigned so far */
 };
 
-/* ---- what reads them ---- */
+/* ---- subqueries that read the files ---- */
 
 static void put_files(const struct kl__data_files *f, size_t from, struct kl_buf *out) {
     kl_buf_putc(out, '[');
@@ -78,7 +79,8 @@ static enum kl_rc path_of(
     return KL_OK;
 }
 
-/* Archived rows are read from their files only where no other files are. */
+/* Creates the DuckDB instance. It may access the directories of archived rows only if the statement reads no data
+ * files. */
 static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_err *err) {
     const struct kl_engine *e = f->run->e;
     struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
@@ -96,6 +98,8 @@ static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_
     return kl_duck_new(&o, &f->duck, err);
 }
 
+/* Creates the temporary directory, fetches the plan's files, creates the DuckDB instance, and builds the subquery for
+ * each reader. */
 static enum kl_rc open_all(struct kl__data_files *f, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan_duck *p = b->plan->duck;
     size_t from[KL_PLAN_FILES_MAX + 1] = {0};
@@ -120,7 +124,8 @@ static enum kl_rc open_all(struct kl__data_files *f, const struct kl_bound *b, s
 
 enum kl_rc kl__data_files_open(
     struct kl__run *r, const struct kl_bound *b, struct kl__data_files **ret, struct kl_err *err) {
-    KL_TRY(kl_auth_may(r->ctx.session->role, KL_MAY_STORAGE_FILES, err)); /* its plan was made for such a role */
+    /* binding has already required this privilege */
+    KL_TRY(kl_auth_may(r->ctx.session->role, KL_MAY_STORAGE_FILES, err));
     struct kl__data_files *f = kl_xcalloc(1, sizeof(*f));
     f->run = r;
     f->before = f->after = "";
@@ -150,7 +155,7 @@ void kl__data_files_close(struct kl__data_files *f) {
 
 const char *kl__data_files_folder(const struct kl__data_files *f) { return f->folder; }
 
-/* ---- a query over them ---- */
+/* ---- running a query over the files ---- */
 
 void kl__data_files_wrap(struct kl__data_files *f, const char *before, const char *after) {
     f->before = before;
@@ -177,7 +182,8 @@ enum kl_rc kl__data_files_text(struct kl__data_files *f, struct kl_arena *arena,
 
 /* ---- errors ---- */
 
-/* ".. in '/data/tmp/files-1f/0.csv'" as ".. in '2026/may.csv'". */
+/* Appends `msg` to `out` with local file names replaced by storage paths, so that '/data/tmp/files-1f/0.csv' becomes
+ * '2026/may.csv', for example. */
 static void put_known_names(const struct kl__data_files *f, const char *msg, struct kl_buf *out) {
     size_t len = strlen(f->folder);
     for (const char *at; (at = strstr(msg, f->folder)) != NULL;) {

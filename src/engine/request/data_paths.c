@@ -1,8 +1,9 @@
-/* From what a statement names, STORAGE 'id' 'path', to files that DuckDB can open.
+/* Resolves a statement's STORAGE 'id' 'path' to local files that DuckDB can open.
  *
- * A path may be a pattern: * and ? stand for what is in one part of it, ** for any folders. A file of this machine is
- * opened below its storage's base, without following links, and read through a link to the descriptor: what was checked
- * is what is read. A file elsewhere is copied for the statement; as it may change, no copy is kept. */
+ * A path may be a pattern, in which * and ? match within one path component and ** matches any number of directories. A
+ * local file is opened beneath its storage's base directory without following symbolic links, and is read through a
+ * link to the descriptor, so the file that was checked is the one that is read. A remote file is copied for the
+ * statement. The copy is not cached, because the file may change. */
 #include "engine/request/data_files.h"
 #include "engine/scan/storages.h"
 
@@ -12,7 +13,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define MATCH_STEPS 20000 /* of one name against one pattern */
+#define MATCH_STEPS 20000 /* maximum number of steps for matching one path against one pattern */
 
 /* ---- paths ---- */
 
@@ -57,7 +58,8 @@ enum kl_rc kl__data_path(const struct kl_engine *e, const char *storage_id, stru
 
 /* ---- patterns ---- */
 
-/* steps 0 afterwards: nobody knows. */
+/* Returns true if the path matches the pattern. Each step decrements *steps; if that reaches 0, the result is
+ * meaningless. */
 static bool matches(const char *pattern, const char *path, unsigned *steps) {
     while (*pattern != '\0' && *steps > 0) {
         --*steps;
@@ -71,7 +73,7 @@ static bool matches(const char *pattern, const char *path, unsigned *steps) {
         }
         bool deep = pattern[1] == '*';
         pattern += deep ? 2 : 1;
-        if (deep && *pattern == '/' && matches(pattern + 1, path, steps)) { /* no folder at all */
+        if (deep && *pattern == '/' && matches(pattern + 1, path, steps)) { /* ** can match zero directories */
             return true;
         }
         for (;; path++) {
@@ -86,8 +88,9 @@ static bool matches(const char *pattern, const char *path, unsigned *steps) {
     return *pattern == '\0' && *path == '\0';
 }
 
-/* ---- one file ---- */
+/* ---- adding files to the list ---- */
 
+/* Adds one file to the list. Fails if its extension does not match the reader's format or the list is full. */
 static enum kl_rc add_one(
     const char *path, const struct kl_plan_file *file, struct kl__data_list *list, struct kl_err *err) {
     struct kl_plan_file named;
@@ -132,6 +135,7 @@ static int by_path(const void *a, const void *b) {
     return strcmp(((const struct kl__data_file *)a)->path, ((const struct kl__data_file *)b)->path);
 }
 
+/* Adds all files that match the pattern to the list, sorted by path. Returns KL_E_NOT_FOUND if none match. */
 static enum kl_rc find_all(struct search *s, struct kl_blob *b, struct kl_err *err) {
     size_t before = s->list->n, fixed = strcspn(s->pattern, "*?");
     char prefix[KL__DATA_PATH_BYTES];
@@ -149,14 +153,16 @@ static enum kl_rc find_all(struct search *s, struct kl_blob *b, struct kl_err *e
     return KL_OK;
 }
 
-/* ---- at hand ---- */
+/* ---- making files available locally ---- */
 
+/* Makes a file available at f->name, as a link to an open descriptor if it is local, or as a downloaded copy
+ * otherwise. */
 static enum kl_rc fetch_file(
     struct kl__run *r, struct kl_blob *b, struct kl__data_file *f, struct kl__data_list *list, struct kl_err *err) {
     char target[40];
     enum kl_rc rc = kl_blob_open_file(b, f->path, &f->fd, err);
     if (rc == KL_E_DECLINED) {
-        /* Copies take no more of the disk than the cache may, and leave a tenth of it free. */
+        /* The copies must not exceed the size of the cache, and must leave a tenth of the disk free. */
         struct statvfs fs;
         uint64_t bytes;
         KL_TRY(kl_blob_size(b, f->path, &bytes, &r->ctx.until, err));
@@ -194,7 +200,8 @@ enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, stru
     char path[KL__DATA_PATH_BYTES];
     struct search s = {r, file, path, list};
     KL_TRY(clean_path(given, path, err));
-    KL_TRY(kl__archive_open(r->e, file->storage.ptr, &o, err)); /* its folder is there from now on */
+    /* opening the storage ensures that its directory exists */
+    KL_TRY(kl__archive_open(r->e, file->storage.ptr, &o, err));
     enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->e, file->storage.ptr, given, path, err);
     kl_pool_wait_begin();
     rc = rc == KL_OK ? add_from(&s, kl__archive_blob(o), folder, err) : rc;

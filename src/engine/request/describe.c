@@ -1,13 +1,13 @@
-/* Describing a statement: the types of its parameters, and its columns.
+/* Describes a statement by determining its parameter types and result columns.
  *
- * It is bound twice. The first time its parameters are open, and the binder notes the type that each one meets. The
- * second time they are NULLs of these types, which gives the plan that will run, since a plan depends on the types of
- * its values alone. Both plans are cached. DuckDB is asked for the columns of its plans; it prepares them and runs
- * nothing.
+ * The statement is bound twice. The first time, its parameters are untyped, and the binder infers the type of each from
+ * its context. The second time, they are NULLs of those types. This yields the plan that will run, because a plan
+ * depends only on the types of its values. Both plans are cached. For a DuckDB plan, DuckDB prepares the query without
+ * running it and reports the columns.
  *
- * KalamDB's own statements read their parameters while they are parsed, so they get a text that passes for a name, a
- * number and JSON; failing that, one that passes for a name and a moment. As in PostgreSQL, what is wrong with such a
- * statement is said when it runs, unless it is syntax. */
+ * KalamDB-specific statements read their parameters during parsing, so they are given a placeholder string that is
+ * valid as a name, a number and JSON. If that fails, they are given one that is valid as a name and a timestamp. As in
+ * PostgreSQL, errors in such a statement other than syntax errors are reported only when it runs. */
 #include "engine/request/describe.h"
 #include "types/pg_type.h"
 
@@ -19,7 +19,7 @@ static enum kl_rc fail_memory(struct kl_err *err) {
 
 /* ---- parameters ---- */
 
-/* The statement inside `EXECUTE AS USER $1` has the same columns for every user. */
+/* Replaces `EXECUTE AS USER $1` with the statement inside it, which has the same columns for every user. */
 static void unwrap(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice user, inner;
     const struct kl_params params = {s->part->params, s->part->n_params};
@@ -36,6 +36,8 @@ static enum kl_rc bind_steps(struct kl__run *r, struct kl_plan_cache *cache) {
     return KL_OK;
 }
 
+/* Binds an ordinary SQL statement to infer the unspecified entries of `types`, and then binds it again with values of
+ * those types. */
 static enum kl_rc bind_query(
     struct kl__run *r, struct kl_plan_cache *cache, struct kl_type *types, struct kl_val *vals) {
     size_t n = r->x->describe->n_params;
@@ -47,12 +49,15 @@ static enum kl_rc bind_query(
     r->inferred = types;
     enum kl_rc rc = any_open ? bind_steps(r, cache) : KL_OK;
     r->inferred = NULL;
-    for (size_t i = 0; i < n; i++) { /* with an array that is not NULL, `= ANY($1)` is the IN list that it will be */
+    for (size_t i = 0; i < n; i++) {
+        /* An array parameter must not be NULL, so that `= ANY($1)` is bound as the IN list that it will be at run
+         * time. */
         vals[i] = kl_pg_is_array(types[i]) ? kl_pg_open_text(types[i], KL_S("{NULL}")) : kl_pg_null(types[i]);
     }
     return rc == KL_OK ? bind_steps(r, cache) : rc;
 }
 
+/* Binds a KalamDB-specific statement with placeholder values. Ignores errors that those values may have caused. */
 static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, struct kl_val *vals) {
     enum kl_rc rc = bind_steps(r, cache);
     if (rc == KL_E_INVALID_SQL && r->x->describe->n_params > 0) {
@@ -110,7 +115,7 @@ struct column_sink {
     struct kl_exec *x;
 };
 
-/* Ends the result before its first row. */
+/* Copies the result columns into the description, and returns KL_E_END to stop the result before its first row. */
 static enum kl_rc keep_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->x;
     struct kl_sink_col *kept = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, n + 1);
@@ -129,6 +134,8 @@ static enum kl_rc keep_columns(struct kl_sink *s, const struct kl_sink_col *cols
     return KL_E_END;
 }
 
+/* Begins a result in `to` with the statement's columns, without reading any rows. Does nothing for a statement that
+ * returns no rows. */
 static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, struct kl_sink *to) {
     const struct kl_plan *p = b->plan;
     if (kl__own_columns(b).n > 0) {

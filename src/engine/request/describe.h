@@ -1,12 +1,12 @@
-/* A statement that is described, not run: struct kl_description. */
+/* Describes the parameters and result columns of a statement without running it. See struct kl_description. */
 #ifndef KL_ENGINE_REQUEST_DESCRIBE_H
 #define KL_ENGINE_REQUEST_DESCRIBE_H
 
 #include "engine/request/run.h"
 
-/* In place of kl__run_prepare: finds the types of the parameters, and binds the statement for them. */
+/* Infers the types of the statement's parameters and binds it with those types. Called instead of kl__run_prepare. */
 enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache);
-/* Finds the columns, and ends the request. On the loop. */
+/* Determines the statement's result columns and ends the request. Called on the event loop. */
 void kl__describe_start(struct kl__run *r);
 
 #endif

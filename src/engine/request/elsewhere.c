@@ -1,5 +1,5 @@
-/* See elsewhere.h. The waiting is done outside of the query pool, which may be full of what is to be listed or killed.
- */
+/* Implements other_nodes.h. Calls to other nodes wait outside the query pool, because that pool may be full of the very
+ * queries that are to be listed or killed. */
 #include "engine/request/elsewhere.h"
 #include "engine/shard/relay.h"
 #include "engine/system/others.h"
@@ -9,7 +9,7 @@ static void run_step(struct kl_task *t) {
     r->step(r);
 }
 
-/* False: there is no room, as r->rc says. */
+/* Posts `step` to the thread pool that contacts other nodes. Returns false, with r->rc set, if that pool is full. */
 static bool ask_others(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
@@ -20,9 +20,10 @@ static bool ask_others(struct kl__run *r, void (*step)(struct kl__run *r)) {
     return rc == KL_OK;
 }
 
-/* ---- what statements read ---- */
+/* ---- rows from other nodes ---- */
 
-/* The tables that a statement reads, as kl_plan_next_table has them. COPY .. TO is run by the leader. */
+/* Returns the next table that a statement reads, iterating as kl_plan_next_table does. COPY .. TO is omitted, because
+ * it runs on the leader. */
 static const struct kl_table *table_read(const struct kl__stmt *s, size_t *i) {
     const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
     bool reads = p != NULL && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_SHOW_STATS);

@@ -1,14 +1,16 @@
-/* What a request needs of the other servers of a cluster, beside the log. On the loop. */
+/* The parts of a request that need other cluster nodes and do not go through the replicated log. Called on the event
+ * loop. */
 #ifndef KL_ENGINE_REQUEST_ELSEWHERE_H
 #define KL_ENGINE_REQUEST_ELSEWHERE_H
 
 #include "engine/request/run.h"
 
-/* With its statements bound: waits for rows of STREAM tables that are on their way, and fetches those of relations that
- * show all servers. Then `next` runs on the loop, at once if there is nothing to do, with r->rc set. */
+/* Waits for STREAM rows that have not reached this node yet, and fetches the rows of system tables that cover all
+ * nodes. The statements must already be bound. Then calls `next` on the event loop with r->rc set, immediately if there
+ * is nothing to do. */
 void kl__run_with_others(struct kl__run *r, void (*next)(struct kl__run *r));
-/* KILL QUERY or KILL LIVE QUERY, as statement r->i. True: it is done, with its code in r->rc. False: r->go_on follows.
- */
+/* Starts statement r->i, which is KILL QUERY or KILL LIVE QUERY. Returns true if it has finished, with the result in
+ * r->rc. Returns false if other nodes must be contacted; r->resume is called afterwards. */
 bool kl__kill_start(struct kl__run *r);
 
 #endif

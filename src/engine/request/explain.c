@@ -1,10 +1,11 @@
-/* EXPLAIN: the plan's lines as rows of one column; with ANALYZE the statement runs first, in the query pool, into a
- * sink that only counts. POLICIES adds how many rows each policy lets through; only an administrator can ask that. */
+/* EXPLAIN, which returns the lines of a plan as rows with one column. With ANALYZE, the statement first runs in the
+ * query pool into a sink that only counts rows. POLICIES also reports how many rows each policy allows, and is
+ * restricted to administrators. */
 #include "engine/request/read_steps.h"
 #include "engine/scan/tiers.h"
 #include "sql/explain.h"
 
-/* ---- a sink that counts ---- */
+/* ---- a sink that counts rows ---- */
 
 struct counting {
     struct kl_sink sink;
@@ -24,15 +25,16 @@ static void count_end(struct kl_sink *s, uint64_t rows) {}
 
 static void count_message(struct kl_sink *s, uint64_t rows, struct kl_slice message) {}
 
-/* ---- what each policy lets through ---- */
+/* ---- counting the rows that each policy allows ---- */
 
 struct policy_counts {
     const struct kl_guard *guard;
-    const struct kl_select *select; /* only rows that meet its filter count; NULL: all */
+    const struct kl_select *select; /* only rows that pass this query's filter are counted; NULL counts all rows */
     uint64_t rows, passed, by_part[KL_POLICIES_MAX + 1];
 };
 
-/* row: every column, then _seq and _deleted. */
+/* Tests one row against each policy and updates the counts. `row` holds all columns of the table, followed by _seq and
+ * _deleted. */
 static enum kl_rc count_policies_row(
     struct policy_counts *c, struct kl_eval ev, struct kl_val *row, struct kl_err *err) {
     const struct kl_guard *g = c->guard;
@@ -61,7 +63,8 @@ static enum kl_rc count_policies_row(
     return KL_OK;
 }
 
-/* Reads the whole table: the statement's own path may pass by rows that are hidden. */
+/* Counts the rows that each policy allows. Scans the whole table, because the statement's own access path may skip
+ * hidden rows. */
 static enum kl_rc count_policies(
     struct kl__run *r, struct policy_counts *c, const struct kl_eval *ev, struct kl_err *err) {
     struct kl_table *t = (struct kl_table *)c->guard->table;
@@ -96,6 +99,7 @@ static enum kl_rc count_policies(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Appends the number of rows that a table's policies allow, in total and for each policy. */
 static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, const struct kl_guard *g,
     struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
@@ -118,6 +122,8 @@ static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, cons
     return rc;
 }
 
+/* Appends the policy counts for each table of the plan that has a policy filter, or a note if there is no such
+ * table. */
 static enum kl_rc explain_policies(
     struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
@@ -125,7 +131,7 @@ static enum kl_rc explain_policies(
     KL_TRY(p->guard != NULL ? put_policies(r, b, p->guard, w, out, err) : KL_OK);
     for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
         const struct kl_guard *g = p->duck->scans[i].guard;
-        for (size_t k = 0; k < i; k++) { /* scans of one table share their guard */
+        for (size_t k = 0; k < i; k++) { /* scans of the same table share one policy filter */
             g = p->duck->scans[k].guard == g ? NULL : g;
         }
         KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
@@ -146,7 +152,7 @@ static enum kl_rc explain_policies(
     return KL_OK;
 }
 
-/* ---- the answer ---- */
+/* ---- sending the result ---- */
 
 static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, struct kl_err *err) {
     struct kl_sink *sink = r->x->sink;
@@ -177,7 +183,8 @@ enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_er
     return rc;
 }
 
-/* Prices are counts of rows, hidden ones too: a caller with guards is not shown any. */
+/* Appends whether the query fell back to DuckDB. Costs are omitted for a caller who is subject to policies, because
+ * they are row counts that include hidden rows. */
 static void put_executor(
     const struct kl__run *r, const struct kl_plan *p, const struct kl__analysis *a, struct kl_buf *out) {
     bool hides = false;
@@ -218,7 +225,7 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     kl_map_deinit(&scanned.files);
     KL_TRY(rc);
     int64_t us = (kl_clock_mono_ns() - start) / 1000;
-    /* Those that there are in the partitions that the plan reads. */
+    /* Count all archived files in the partitions that the plan reads. */
     struct kl_partition reads[KL_QUERY_PARTITIONS_MAX];
     size_t n = kl_engine_query_reads(r->e, b->plan, r->ctx.session->user, reads);
     for (size_t i = 0; i < n; i++) {

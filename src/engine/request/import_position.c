@@ -1,17 +1,21 @@
-/* How far an import is: a record under its Idempotency-Key, which moves in the commit of the rows. So whoever sends the
- * import again, after a crash of either side too, loses no row and has none twice: those up to the record's are passed
- * over.
+/* Stores the progress of an import in a record under its Idempotency-Key, which is updated in the same commit as the
+ * rows. If the import is sent again, even after a crash of the client or the server, the rows up to the recorded
+ * position are skipped, so no row is lost or duplicated.
  *
- * The record is one of once.c, in the partition of the rows, with the table's id behind its name; so it goes with the
- * rows of a user, and a table that is made anew begins anew.
+ * The record has the format of idempotency.c. It is stored in the scope of the imported rows, with the table's ID
+ * appended to its key. It is therefore erased together with the user's rows, and an import into a recreated table
+ * starts from the beginning.
  *
- * Answer: number of the last row that was dealt with, varint | rows in the table, varint | for each row that was left
- * out: its number, varint | its line, varint | why, varint length and text */
+ * Layout of the record's response field:
+ *   number of the last processed row, varint | number of inserted rows, varint | then for each skipped row:
+ *   row number, varint | line number, varint | reason, varint length and text */
 #include "engine/request/copy.h"
 #include "engine/request/once.h"
 
-#define WHY_BYTES 200 /* so that the record stays small */
+#define WHY_BYTES 200 /* reasons are truncated to this length to keep the record small */
 
+/* Decodes a stored record into *p, ignoring one that has expired. Returns KL_E_KEY_REUSED if it belongs to a different
+ * request. */
 static enum kl_rc read_place(struct kl__import_position *p, struct kl_slice rec, struct kl_err *err) {
     struct kl_slice asked, answer;
     struct kl_reader v;
@@ -61,6 +65,8 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
     return rc;
 }
 
+/* Checks that the stored position is still was_end, and adds the record to the read set. Returns KL_E_OVERLOADED if
+ * another request has advanced it. */
 static enum kl_rc check_place(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err) {
     struct kl__import_position now = {0};

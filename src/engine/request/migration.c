@@ -30,10 +30,10 @@ static struct kl_table *committed_user_table(const struct kl_cat *cat, const str
 
 struct check {
     struct kl__run *run;
-    const struct kl_cat *cat;    /* committed definitions */
-    struct kl_slice user;        /* of the statement */
-    struct kl__table_uses *uses; /* of the earlier statements; NULL if nothing is recorded */
-    bool spans_transactions;     /* the earlier statements are committed */
+    const struct kl_cat *cat;    /* catalog snapshot with the committed definitions */
+    struct kl_slice user;        /* user as whom the statement runs */
+    struct kl__table_uses *uses; /* table uses of the earlier statements; NULL if nothing is recorded */
+    bool spans_transactions;     /* true if the earlier statements are already committed */
     struct kl_err *err;
 };
 
@@ -228,7 +228,7 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     return rc;
 }
 
-/* ---- the notice ---- */
+/* ---- the notice that other users' rows were not affected ---- */
 
 bool kl__write_may_need_notice(const struct kl__write *x) {
     const struct kl_plan *p = x->bound->plan;

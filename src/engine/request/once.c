@@ -1,24 +1,27 @@
-/* Requests that happen once.
+/* Idempotent requests.
  *
- * Such a request is one transaction, and its commit has a record of what it answered: there is neither without the
- * other. Who sends it again, within a day, gets that answer. One that has failed has left nothing, and runs again.
+ * A request with an Idempotency-Key runs as one transaction, and its commit includes a record of the response, so
+ * neither can exist without the other. If the request is sent again within a day, it receives the stored response. A
+ * request that failed leaves no record, and runs again.
  *
- * The COMMIT of a transaction over several requests can be such a request too. It asks for that transaction's commit.
+ * The COMMIT of a transaction that spans several requests can also have a key. Its request digest then includes the
+ * transaction's ID.
  *
- * The record is looked for
+ * The record is looked up at three points:
  *
- *   - before the first statement                          the usual case: an answer got lost
- *   - on the writer, before anything is changed           two requests at once: the second waits there for the first
- *   - before an error is told                             it may have failed because the first one was done meanwhile
+ *     before the first statement          the usual case, in which a response was lost
+ *     on the writer, before any change    for concurrent duplicates, where the second runs after the first
+ *     before an error is reported         the request may have failed because a duplicate has just committed
  *
- * The record is in the partition of the user as whom the statements run, so that it goes when his rows are erased. Who
- * acts as somebody else has a second record, the claim, in a partition of his own: it holds the digest of that user's
- * name and no answer, and refuses the key when it comes again for another user. An import, whose own record is beside
- * its rows (import_position.c), always has a claim, of the whole request.
+ * The record is stored in the scope of the user as whom the statements run, so that it is erased with that user's rows.
+ * A caller who acts as another user also gets a second record, the claim, in the caller's own scope. The claim holds
+ * the digest of the target user's name and no response, and rejects the key if it is reused for a different user. An
+ * import stores its own record with its rows (import_position.c), and always has a claim, which covers the whole
+ * request.
  *
- * Key, in the dead family: scope | KL_ANSWERS_ID u32 | the first 16 bytes of SHA-256 of "<who asks>\0<Idempotency-Key>"
- * Value: version u8 (1) | committed at, i64 le, microseconds | SHA-256 of what was asked | the answer
- *        version 2, of a commit that kept history: the same, then the id of its change, i64 be */
+ *   Key, in KL_CF_DEAD: scope | KL_ANSWERS_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
+ *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
+ *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
 #include "engine/request/once.h"
 
 #include "engine/shard/writer.h"
@@ -30,7 +33,9 @@
 #define FORMAT_CHANGE 2
 #define KEEP_US KL_US_PER_DAY
 #define ANSWER_MAX ((size_t)64 << 10)
-#define ROWS_MAX (64 * ANSWER_MAX) /* in memory: what is larger is not even written, since others wait for the writer */
+/* Limit on the in-memory size of the result rows. Larger results are not even encoded, because that would delay other
+ * writes. */
+#define ROWS_MAX (64 * ANSWER_MAX)
 #define SWEEP_AT_ONCE 512
 #define REUSED "This Idempotency-Key was used for another request"
 
@@ -43,10 +48,10 @@ struct record {
 struct kl__once {
     struct record answer;
     struct record claim;
-    bool has_claim; /* the statements run as another user */
+    bool has_claim; /* true if the statements run as a user other than the caller */
 };
 
-/* ---- names and digests ---- */
+/* ---- digests ---- */
 
 static void digest_text(EVP_MD_CTX *md, struct kl_slice s) {
     uint64_t len = s.len;
@@ -119,10 +124,10 @@ bool kl__once_read_record(struct kl_slice rec, struct kl_slice *ret_asked, struc
     return !v.failed && (format == FORMAT || format == FORMAT_CHANGE) && tail <= rest && age < KEEP_US;
 }
 
-/* ---- looking ---- */
+/* ---- looking up records ---- */
 
-/* In the batch of its shard, or in the store. *ret_answer: kept under this key for the same request; ptr NULL: nothing
- * is. */
+/* Reads a record from its shard's batch or from the store. Sets *ret_response to the stored response, or to a NULL
+ * slice if there is no valid record. Returns KL_E_KEY_REUSED if the record belongs to a different request. */
 static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool in_batch, struct kl_buf *tmp,
     struct kl_slice *ret_answer, struct kl_err *err) {
     struct kl_slice key = kl_key_view(&of->key), asked;
@@ -147,7 +152,7 @@ static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool i
                : kl_fail(err, KL_E_KEY_REUSED, REUSED);
 }
 
-/* KL_E_END: the request has its answer. */
+/* Looks up the request's records. If a response is stored, gives it to the request and returns KL_E_END. */
 static enum kl_rc look(struct kl__run *r, bool in_batch, struct kl_buf *tmp, struct kl_err *err) {
     struct kl_slice answer;
     if (r->once->has_claim) {
@@ -180,7 +185,7 @@ size_t kl__once_shards(const struct kl__run *r, struct kl__shard *ret[KL__ONCE_S
     return r->once->has_claim ? 2 : 1;
 }
 
-/* ---- a request ---- */
+/* ---- processing a request ---- */
 
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
@@ -213,7 +218,8 @@ static void place_record(
     kl_key_pk(&ret->key, &scope, KL_ANSWERS_ID, kl_slice((const char *)name, KL__NAME_BYTES));
 }
 
-/* Sets r->once, for statements that run as `user`. */
+/* Initializes r->idempotency for statements that run as `user`, and looks the key up in the store. Returns KL_E_END if
+ * a stored response was found. */
 static enum kl_rc look_first(struct kl__run *r, struct kl_slice user) {
     struct kl__once *o = KL_ARENA_NEW(r->x->arena, struct kl__once);
     struct kl_slice caller = r->x->session.user;
@@ -251,7 +257,7 @@ enum kl_rc kl__once_begin(struct kl__run *r) {
     if (r->n == 0 || only_reads(r)) {
         return r->rc;
     }
-    struct kl_slice user = r->stmts[0].session.user; /* empty when nothing could be bound */
+    struct kl_slice user = r->stmts[0].session.user; /* empty if no statement could be bound */
     KL_TRY(look_first(r, user.len > 0 ? user : r->x->session.user));
     KL_TRY(r->rc);
     r->x->transaction = true;
@@ -298,6 +304,8 @@ struct claim {
     struct record record;
 };
 
+/* Writes an import's claim on the writer thread. Returns KL_E_KEY_REUSED if a different request has an unexpired record
+ * under the key. */
 static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct record *of = &KL_CONTAINER_OF(c, struct claim, awaited.cmd)->record;
     struct kl_buf rec = {0};
@@ -329,7 +337,7 @@ enum kl_rc kl__once_claim(const struct kl__run *r, struct kl_slice user, struct 
     return kl__awaited_end(&c.awaited, kl__cmd_post(&c.awaited.cmd), err);
 }
 
-/* ---- a day later ---- */
+/* ---- removing expired records ---- */
 
 struct old_keys {
     struct kl__awaited awaited;
@@ -338,7 +346,8 @@ struct old_keys {
     size_t n;
 };
 
-/* Looks again: somebody may have used the key anew. */
+/* Deletes the collected records on the writer thread. Each is read again first, because its key may have been reused in
+ * the meantime. */
 static enum kl_rc remove_old(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct old_keys *o = KL_CONTAINER_OF(c, struct old_keys, awaited.cmd);
     struct kl_slice asked, answer;
@@ -363,12 +372,13 @@ static enum kl_rc remove_keys(struct old_keys *o, uint16_t shard, struct kl_err 
     return rc;
 }
 
+/* Removes the expired records of one user's scope, in batches of SWEEP_BATCH. */
 static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct old_keys *o = ctx;
     struct kl_key prefix;
     struct kl_slice asked, answer;
     enum kl_rc rc = KL_OK;
-    o->n = 0; /* a damaged scope may have left some */
+    o->n = 0; /* an error in the previous scope may have left keys in the list */
     kl_key_partition(&prefix, scope, KL_ANSWERS_ID);
     struct kl_iter *it =
         kl_iter_new(o->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)});

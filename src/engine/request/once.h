@@ -1,41 +1,51 @@
-/* Requests that happen once, however often they are sent: those with an Idempotency-Key. */
+/* Idempotent requests. A request with an Idempotency-Key takes effect only once, however often it is sent. */
 #ifndef KL_ENGINE_REQUEST_ONCE_H
 #define KL_ENGINE_REQUEST_ONCE_H
 
 #include "engine/request/answers.h"
 #include "engine/request/run.h"
 
-/* On the loop, when the statements are bound or have failed to be. KL_E_END: the request has its answer, which is that
- * of the first time. */
+/* Looks up the request's Idempotency-Key. Returns KL_E_END if the request was executed before and has been given the
+ * stored response. Called on the event loop after binding, even if binding failed. */
 enum kl_rc kl__once_begin(struct kl__run *r);
-/* The same for a request in an open transaction, before that is taken: it is gone if it has committed. Only a COMMIT
- * can have a key there, which kl__once_begin checks. */
+/* Looks up the key of a request in an open transaction, as kl__idempotency_begin does. Called before the transaction is
+ * acquired, because a committed transaction no longer exists. Only a COMMIT may have a key there, which
+ * kl__idempotency_begin checks later. */
 enum kl_rc kl__once_begin_commit(struct kl__run *r);
-/* The shards whose batches get records: the transaction has to include them. Returns how many. */
+/* Maximum number of shards that receive idempotency records for one request. */
 #define KL__ONCE_SHARDS 2
+/* Stores in `ret` the shards that receive the request's idempotency records, and returns their number. The transaction
+ * must include these shards. */
 size_t kl__once_shards(const struct kl__run *r, struct kl__shard *ret[KL__ONCE_SHARDS]);
-/* On the writer, before the transaction changes anything. KL_E_END: it was done meanwhile. */
+/* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
+ * of the request was executed in the meantime. */
 enum kl_rc kl__once_look(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
-/* On the writer, when the transaction has done everything: the request gets its results, and the batch the record. */
+/* Sends the buffered results to the request's sink and adds the idempotency record to the batch. Called on the writer
+ * thread after the transaction's last change. Returns KL_E_TOO_LARGE if the response is too large to store. */
 enum kl_rc kl__once_keep(
     struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, int64_t change, struct kl_err *err);
-/* On the loop: the request has failed. KL_OK: since it was done before, and now it has that answer; else rc. */
+/* Checks whether a failed request was already executed under the same key. If so, gives it the stored response and
+ * returns KL_OK; otherwise returns rc. Called on the event loop. */
 enum kl_rc kl__once_failed(struct kl__run *r, enum kl_rc rc);
 
-/* ---- records, for COPY too, which has one of how far it is ---- */
+/* ---- idempotency records, which COPY also uses to store its progress ---- */
 #define KL__DIGEST_BYTES 32
-#define KL__NAME_BYTES 16 /* of a name, in the key of a record */
-/* Of what the request asks for; of who asks and its key. False: out of memory. */
+#define KL__NAME_BYTES 16 /* number of bytes of the key digest that appear in a record's storage key */
+/* Computes the SHA-256 digest of the request's SQL, parameters, transaction ID and namespace. Returns false if out of
+ * memory. */
 bool kl__once_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
+/* Computes the SHA-256 digest of the caller's user ID and the Idempotency-Key. Returns false if out of memory. */
 bool kl__once_name(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
+/* Appends to `out` a record that holds the current time, the request digest and the response. */
 void kl__once_put_record(const uint8_t asked[KL__DIGEST_BYTES], struct kl_slice answer, struct kl_buf *out);
-/* Whether it counts still. */
+/* Decodes a record into its request digest and response, which point into `rec`. Returns false if the record is
+ * malformed or has expired. */
 bool kl__once_read_record(struct kl_slice rec, struct kl_slice *ret_asked, struct kl_slice *ret_answer);
-/* Takes the key for an import into rows of `user`, before the first of them is written. KL_E_KEY_REUSED: another
- * request has it. Waits for a commit: in the pool. */
+/* Claims the Idempotency-Key for an import into the rows of `user`, before the first row is written. Returns
+ * KL_E_KEY_REUSED if a different request has the key. Waits for a commit, so it must be called in the query pool. */
 enum kl_rc kl__once_claim(const struct kl__run *r, struct kl_slice user, struct kl_err *err);
 
-/* Removes what is older than a day. On the background thread. */
+/* Removes idempotency records that are older than one day. Called on the background thread. */
 void kl__once_sweep(struct kl_engine *e);
 
 #endif

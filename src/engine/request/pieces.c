@@ -1,13 +1,14 @@
-/* A statement that was taken apart (sql/command/pieces.c) is one to its client: all or nothing, with one answer.
+/* Makes a statement that was split into pieces (sql/command/pieces.c) appear to the client as one atomic statement with
+ * one result.
  *
- * Its pieces run one by one in the open transaction, or in one of their own that ends with the last of them. So does,
- * as a single piece, a statement that needs a transaction for its work. */
+ * The pieces run one by one in the open transaction, or in a transaction of their own that ends with the last piece. A
+ * statement that needs a transaction for its own work runs the same way, as a single piece. */
 #include "engine/request/run.h"
 #include "engine/txn/open.h"
 
 #define MESSAGE_BYTES 2000
 
-/* Stands in front of the request's sink. No piece answers with rows. */
+/* A sink that replaces the request's sink and combines the messages of the pieces. No piece returns rows. */
 struct kl__gathering {
     struct kl_sink sink;
     struct kl_sink *to;

@@ -1,4 +1,4 @@
-/* Is a plan still right? It was bound against an older catalog when a table changes between binding and running. */
+/* Checks whether a plan is still valid. A plan can become stale when a table changes between binding and execution. */
 #include "engine/request/run.h"
 #include "sql/plan/step.h"
 
@@ -13,7 +13,8 @@ static bool has_indexes(const struct kl_table *t, const struct kl_access_path *p
     return has;
 }
 
-/* The table is what the plan was made for, and the indexes that it uses are of use. */
+/* Returns true if the table has the schema version that the plan was bound with, and the indexes on the access path are
+ * ready. */
 static bool unchanged(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path) {
     if (t == NULL || t->type == KL_TABLE_SYSTEM) {
         return true;

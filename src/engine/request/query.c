@@ -1,6 +1,6 @@
-/* A query that no request asks for: live queries run theirs again when what it reads has changed.
- * It takes the path of every other SELECT (read.c), with a run of its own that has no request
- * around it; the query pool's thread lends its memory and its DuckDB. */
+/* Runs a query outside a request, which live queries do when the data that they read has changed. It follows the same
+ * code path as any other SELECT (read.c), using a temporary run and the memory and DuckDB instance of the calling query
+ * pool thread. */
 #include "engine/request/run.h"
 
 static size_t add_partition(

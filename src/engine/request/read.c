@@ -1,7 +1,8 @@
-/* SELECT: natively, over one table or by steps (read_steps.c), or by DuckDB. Runs on a loop (short reads) or in
- * the query pool.
+/* Runs a SELECT with the native executor, over one table or as steps (read_steps.c), or with DuckDB. Short reads run on
+ * an event loop, and all others in the query pool.
  *
- * An executor reads only the sources that are opened here, each for the caller's own partition. */
+ * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
+ * partition. */
 #include "engine/history/history.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
@@ -17,9 +18,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* ---- native ---- */
+/* ---- the native executor ---- */
 
-/* The batch with a transaction's own changes, which it reads through; NULL: it has not written this partition. */
+/* Returns the batch through which a transaction reads its own changes, or NULL if it has not written to this
+ * partition. */
 static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_table *t, struct kl_slice user) {
     if (r->writer == NULL || !kl_table_is_stored(t) || r->as_of != NULL) {
         return NULL;
@@ -34,7 +36,7 @@ static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_tab
     return s->batch;
 }
 
-/* The moment at which the statement reads a table. */
+/* Sets the snapshot or batch at which `scan` reads the table. */
 static void set_moment(const struct kl__run *r, const struct kl_table *t, struct kl_scan *scan) {
     scan->until = &r->ctx.until;
     scan->view = kl_table_is_stored(t) ? r->view : NULL;
@@ -44,11 +46,13 @@ static void set_moment(const struct kl__run *r, const struct kl_table *t, struct
     scan->here = r->here;
 }
 
-/* Once the moment is taken. ev gets the subqueries of the plan's guards. */
+/* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the
+ * snapshot has been taken. */
 static void begin_guarding(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_guarding *g) {
     kl_guarding_init(g, r->e, p, ev);
     g->writer = r->writer;
-    /* Their tables are SHARED and have one moment: with the transaction's batch if it has written any of them. */
+    /* The subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written to
+     * any of them. */
     for (size_t i = 0; i < p->n_subqueries && g->moment.batch == NULL; i++) {
         set_moment(r, p->subqueries[i]->table, &g->moment);
     }
@@ -62,7 +66,7 @@ static void end_guarding(struct kl__run *r) {
     }
 }
 
-/* Opens the rows of one table for the statement's caller. scan->guard is the plan's. */
+/* Opens a source for the caller's rows of one table. The caller has already set the plan's policy filter in `scan`. */
 static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     if (r->no_rows) {
@@ -122,9 +126,10 @@ static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct
     return open_counted(r, t, path, scan, &ev, ret, err);
 }
 
-/* ---- the moment that is read ---- */
+/* ---- the statement's snapshot ---- */
 
-/* Everything that the statement reads is read at one moment; transactions have their own. */
+/* Takes the single snapshot at which the statement reads all its tables. Does nothing in a transaction, which has its
+ * own. */
 static void begin_view(struct kl__run *r, struct kl__read_view *view) {
     r->view = NULL;
     if (r->writer == NULL && r->snap == NULL) {
@@ -140,9 +145,10 @@ static void end_view(struct kl__run *r) {
     }
 }
 
-/* A table altered before this moment has rows that the plan cannot read: asked after the moment, as rows change after
- * the catalog. Transactions have asked for all their statements. KL_E_COSTLY: the catalog is being changed, and a loop
- * does not wait for that. */
+/* Returns KL_E_STALE_PLAN if a table was altered before the snapshot, because the plan may be unable to read its rows.
+ * It must be called after the snapshot is taken, because the catalog changes before the rows do. Transactions have
+ * already checked all their plans. On the event loop, returns KL_E_COSTLY instead of waiting for a catalog change in
+ * progress. */
 static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     if (r->writer != NULL || r->snap != NULL || r->no_rows) {
         return KL_OK;
@@ -157,7 +163,7 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     return kl__plan_holds_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
 }
 
-/* AS OF: every table has a history of that moment, whether or not it is opened later. */
+/* For an AS OF query, checks that every table has history for the timestamp, even a table that is never opened. */
 static enum kl_rc check_past(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     struct kl_table *t;
     for (size_t i = 0; r->as_of != NULL && (t = kl_plan_next_table(p, &i)) != NULL;) {
@@ -166,7 +172,8 @@ static enum kl_rc check_past(struct kl__run *r, const struct kl_plan *p, struct 
     return KL_OK;
 }
 
-/* For a live query. Noted here, whether or not the table is opened later, and however it is read. */
+/* Records the rows that a live query depends on. This is done up front, regardless of whether and how the table is read
+ * later. */
 static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct kl_table *t,
     const struct kl_access_path *path, int step, struct kl_arena *arena) {
     struct kl_eval ev;
@@ -177,6 +184,8 @@ static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct
     }
 }
 
+/* Runs a native SELECT over at most one table, and sends its rows to `to`. On the event loop, the number of scanned
+ * rows is limited. */
 static enum kl_rc run_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
@@ -195,7 +204,9 @@ static enum kl_rc run_select(
     } else {
         note_reads(r, b, p->table, scan.tombstones ? NULL : &p->access, 0, scratch);
         enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
-        if (opened != KL_OK) { /* searches read rows here already: newer ones than the plan knows look damaged */
+        if (opened != KL_OK) {
+            /* Opening a search already reads rows, and rows with a newer schema than the plan's appear to be
+             * corrupt. */
             enum kl_rc holds = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
             return holds == KL_OK ? opened : holds;
         }
@@ -220,7 +231,8 @@ static enum kl_rc run_select(
     return kl__limit_reached(sink, to, rc);
 }
 
-/* Entries alone are read, those of hidden rows too: they cost the same. */
+/* Counts the rows on an access path from its index entries alone. Rows hidden by policies are included, because they
+ * cost as much to read. Returns false if no count is available. */
 static bool count_path(
     struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
     struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .sees_all = true};
@@ -247,6 +259,7 @@ static enum kl_rc run_steps(
     return kl__limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
 }
 
+/* Runs a native SELECT at the current snapshot, with the plan's policy filters set up. */
 static enum kl_rc select_rows(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     struct kl_guarding guarding;
@@ -267,7 +280,8 @@ enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_
     r->here = true;
     r->rows = r->l->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
-    if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) { /* not for a lone key */
+    if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
+        /* a single key lookup needs no snapshot */
         begin_view(r, &view);
     }
     enum kl_rc rc = select_rows(r, b, r->x->sink, &r->l->scratch, err);
@@ -296,9 +310,9 @@ struct duck_read {
     struct kl__run *r;
     const struct kl_bound *b;
     struct kl_arena *arena;
-    struct kl__direct direct;       /* sql empty: rows come from scans only */
-    struct kl__data_files *files;   /* that it reads or writes in storages; NULL: none */
-    struct kl__pg_catalog *catalog; /* NULL: it reads nothing of PostgreSQL's */
+    struct kl__direct direct;       /* direct reads of Parquet files; if its sql is empty, all rows come from scans */
+    struct kl__data_files *files;   /* storage files that the statement reads or writes, or NULL */
+    struct kl__pg_catalog *catalog; /* PostgreSQL catalog emulation; NULL if the query does not use it */
 };
 
 static struct kl__partition place_at(void *ctx, const struct kl_plan_scan *s) {
@@ -316,6 +330,8 @@ static struct kl__partition place_at(void *ctx, const struct kl_plan_scan *s) {
         .filter_ranges = kl__path_ranges(r->e, s->table, &s->access, &ev, NULL)};
 }
 
+/* Opens scan number n of a DuckDB query with the columns listed in `needed`. The scan reads a table, a PostgreSQL
+ * catalog relation, or the dead rows of a partition. */
 static enum kl_rc duck_open(
     void *ctx, size_t n, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err) {
     struct duck_read *d = ctx;
@@ -344,7 +360,8 @@ static enum kl_rc duck_open(
         .guard = ps->guard,
     };
     enum kl_rc rc = open_table(d->r, d->b, ps->table, &ps->access, &scan, ret, err);
-    if (rc == KL_E_STALE_PLAN) { /* its index has just gone; the query leaves out what it does not want in any case */
+    if (rc == KL_E_STALE_PLAN) {
+        /* The index has just been dropped. A full scan is correct too, because the query applies its own filter. */
         const struct kl_access_path all = {0};
         rc = open_table(d->r, d->b, ps->table, &all, &scan, ret, err);
     }
@@ -357,9 +374,9 @@ static enum kl_rc duck_call_catalog(
     return d->r->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
 }
 
-#define MANY_TABLES 32    /* for which no better order of joins is looked for */
-#define MANY_RELATIONS 64 /* the same for relations of any kind */
-#define DEEP 64           /* where common subexpressions are not */
+#define MANY_TABLES 32    /* DuckDB does not reorder the joins of a query with more tables than this */
+#define MANY_RELATIONS 64 /* DuckDB does not reorder the joins of a query with more relations of any kind than this */
+#define DEEP 64 /* DuckDB does not search for common subexpressions in a query that is nested deeper than this */
 
 static bool joins_many(const struct kl_plan_duck *p) {
     return p->n_scans > MANY_TABLES || p->n_relations > MANY_RELATIONS;
@@ -367,7 +384,8 @@ static bool joins_many(const struct kl_plan_duck *p) {
 
 static bool is_large(const struct kl_plan_duck *p) { return joins_many(p) || p->depth > DEEP; }
 
-/* An instance that can read files is another one than that for all other queries, which can read none. */
+/* Returns in *ret the worker's DuckDB instance for this kind of plan, creating it on first use. Queries that read files
+ * use a separate instance, so that the ordinary one has no file access. */
 static enum kl_rc worker_duck(
     struct kl__worker *w, bool files, const struct kl_plan_duck *p, struct kl_duck **ret, struct kl_err *err) {
     bool many = joins_many(p);
@@ -386,21 +404,23 @@ static enum kl_rc worker_duck(
     return KL_OK;
 }
 
-/* Many archived rows: DuckDB reads their files itself. */
+/* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
 static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
     const struct kl__direct_input in = {.plan = d->b->plan, .partition = place_at, .ctx = d, .arena = &w->scratch};
     const struct kl_plan_duck *p = d->b->plan->duck;
     bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
                   (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
+        /* rows read directly from files would bypass the policy filter */
         stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&
-                 !kl_auth_is_guarded(d->r->ctx.session, p->scans[i].table); /* rows of files would pass no guard */
+                 !kl_auth_is_guarded(d->r->ctx.session, p->scans[i].table);
     }
     d->direct = (struct kl__direct){.n_scans = p->n_scans};
     return stored ? kl__direct(&in, &d->direct, err) : KL_OK;
 }
 
-/* What DuckDB prepares depends on the text and the columns of its scans alone, and outlives the plan. */
+/* Returns the cache key of DuckDB's prepared statement. It is a hash of the SQL text and the scans' columns, because
+ * the prepared statement depends only on those and outlives the plan. */
 static uint64_t text_id(const struct kl_plan_duck *p) {
     uint64_t hash = kl_slice_hash(p->sql);
     for (size_t i = 0; i < p->n_scans; i++) {
@@ -414,7 +434,7 @@ static uint64_t text_id(const struct kl_plan_duck *p) {
     return hash | 1;
 }
 
-/* At the statement's moment. */
+/* Runs a query in DuckDB and sends its rows to `to`. The statement's snapshot has already been taken. */
 static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_sink *to, struct kl_err *err) {
     static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
     const struct kl_plan_duck *p = d->b->plan->duck;
@@ -474,6 +494,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
                : rc;
 }
 
+/* Takes the statement's snapshot, and runs the DuckDB query at it with the row limit and the policy filters applied. */
 static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__run *r = d->r;
     const struct kl_plan_duck *p = d->b->plan->duck;
@@ -492,6 +513,7 @@ static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct
     return kl__limit_reached(sink, to, rc);
 }
 
+/* Runs a DuckDB plan, after opening the data files and the PostgreSQL catalog emulation if it needs them. */
 static enum kl_rc read_duck(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct duck_read d = {.r = r, .b = b, .arena = &w->scratch, .files = r->files};
@@ -510,9 +532,10 @@ static enum kl_rc read_duck(
     return rc;
 }
 
-/* ---- one for the other ---- */
+/* ---- falling back from the native executor to DuckDB ---- */
 
-/* KL_E_DECLINED: DuckDB has failed before it answered, in a way that the native executor may not. */
+/* Runs the DuckDB version of a native plan. Returns KL_E_DECLINED if DuckDB fails before it has begun the result, with
+ * an error that the native executor might not have. */
 static enum kl_rc read_stand_in(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__stand_in stand_in;
@@ -527,10 +550,13 @@ static enum kl_rc read_stand_in(
     return ends || stand_in.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
 }
 
+/* Runs a native plan, and falls back to DuckDB if it exceeds its budget. If DuckDB cannot run the query either, runs
+ * the native plan again without a budget. */
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
-    if (b->plan->query != NULL && w->duck == NULL) { /* one of the next runs may need it */
+    if (b->plan->query != NULL && w->duck == NULL) {
+        /* Request a spare DuckDB instance, because a later execution may need it. */
         kl__spare_duck_want(r->e);
     }
     kl__eval_init(r, b, &w->scratch, &ev);
@@ -553,10 +579,10 @@ static enum kl_rc read_select(
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     KL_ASSERT(!r->here && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
-    KL_TRY(kl_until_check(&r->ctx.until, err)); /* it may have waited for its turn */
+    KL_TRY(kl_until_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
     bool is_past = b->as_of_us != 0 && !r->no_rows;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
-        return KL_E_COSTLY; /* it needs a snapshot: the transaction goes beside the writer */
+        return KL_E_COSTLY; /* AS OF needs a snapshot, so the transaction must run optimistically */
     }
     r->as_of = is_past ? kl__as_of_new(r->e, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);

@@ -1,13 +1,14 @@
-/* Queries over many archived rows.
+/* Rewrites queries over many archived rows so that DuckDB reads the Parquet files directly.
  *
- * A statement for DuckDB names table n kl_scan_n(). Where the table's partition has many archived rows, that becomes
+ * A DuckDB statement refers to its n-th table as kl_scan_n(). If the table's partition has many archived rows, that
+ * call is replaced with
  *
- *     (SELECT .. FROM read_parquet([its segments]) ANTI JOIN kl_scan_m() USING (_seq)  UNION ALL  SELECT .. FROM
- *     kl_scan_n())
+ *     (SELECT .. FROM read_parquet([its segments]) ANTI JOIN kl_scan_m() USING (_seq)
+ *      UNION ALL SELECT .. FROM kl_scan_n())
  *
- * with scan m delivering the dead rows' _seq and scan n the hot rows, all of one snapshot. DuckDB then reads the
- * columns and row groups that it needs. The text depends on the segments, so the prepared statement is kept under a
- * number made of theirs. */
+ * where scan m returns the _seq values of the dead rows and scan n returns the hot rows, all from one snapshot. DuckDB
+ * then reads only the columns and row groups that it needs. The SQL text depends on the segments, so the prepared
+ * statement is cached under an ID that is derived from them. */
 #include "engine/request/read_parquet.h"
 
 #include "engine/index/vector.h"
@@ -74,17 +75,18 @@ enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struc
     return rc;
 }
 
-/* ---- the relation in a scan's place ---- */
+/* ---- the subquery that replaces a scan ---- */
 
 struct rewrite {
     const struct kl__direct_input *in;
     struct kl__direct *d;
-    struct kl_slice relation[KL_DUCK_MAX_SCANS]; /* empty: kl_scan_n() stays */
+    /* replacement text for each scan; if it is empty, kl_scan_n() is left unchanged */
+    struct kl_slice relation[KL_DUCK_MAX_SCANS];
     XXH64_hash_t hash;
     bool any;
 };
 
-/* Of the whole partition. */
+/* Returns true if the access path scans the whole partition instead of using a key or an index. */
 static bool is_scan(const struct kl__partition *at, const struct kl_access_path *p) {
     bool nearest = p->nearest != NULL && kl__vector_knows(at->engine, at->table, p->nearest->index_id, at->scope.user);
     return p->pk == NULL && !kl_access_reads_entries(p) && p->search == NULL && !nearest;
@@ -98,7 +100,7 @@ static void put_hot(const struct kl_table *t, size_t n, struct kl_buf *out) {
     kl_buf_printf(out, "_seq, _deleted FROM kl_scan_%zu())", n);
 }
 
-/* Where the segment's file can be read until the statement ends. */
+/* Returns in *ret a local path at which the segment's file can be read until the statement ends. */
 static enum kl_rc take_file(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *s,
     const char **ret, struct kl_err *err) {
     struct kl__direct_file *f = KL_ARENA_NEW(w->in->arena, struct kl__direct_file);
@@ -126,7 +128,8 @@ void kl__direct_done(struct kl_engine *e, const struct kl__direct *d) {
     }
 }
 
-/* One SELECT for each run of segments of one schema version. */
+/* Appends the SELECTs that read the segments' files, one for each run of consecutive segments with the same schema
+ * version. */
 static enum kl_rc put_files(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *list, size_t n,
     const char *dead, struct kl_buf *out, struct kl_err *err) {
     const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n + 1);
@@ -146,8 +149,9 @@ static enum kl_rc put_files(struct rewrite *w, const struct kl__partition *p, co
     return KL_OK;
 }
 
-/* Segments that matter. NULL: they are better read through a scan, as they have few rows, or a form that DuckDB does
- * not know, or would take more copies than there is room for. */
+/* Lists the segments that may contain matching rows. Sets *ret to NULL if an ordinary scan should be used instead: if
+ * they have few rows, if DuckDB cannot read them as the current schema, or if their local copies would not fit into the
+ * cache. */
 static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition *p, struct kl_segment **ret,
     size_t *ret_n, int64_t *ret_watermark, struct kl_err *err) {
     struct kl_segment *list;
@@ -172,6 +176,8 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
     return KL_OK;
 }
 
+/* Builds the subquery that replaces scan n, if its partition has enough archived rows to be read directly. Adds a scan
+ * of the dead rows if there are any. */
 static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) {
     const struct kl_plan_scan *s = &w->in->plan->duck->scans[n];
     char name[24];
@@ -215,7 +221,8 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     return rc;
 }
 
-/* Number of the relation whose name starts at p; -1: none does. */
+/* Returns n if the text at p is a call of the form <name>n(), and sets *ret_after to the end of the call. Returns -1
+ * otherwise. */
 static int number_at(const char *name, const char *p, const char *end, const char **ret_after) {
     size_t len = strlen(name), n = 0;
     const char *at = p + len;
@@ -225,7 +232,7 @@ static int number_at(const char *name, const char *p, const char *end, const cha
     for (; at < end && *at >= '0' && *at <= '9' && n < KL_DUCK_MAX_SCANS; at++) {
         n = n * 10 + (size_t)(*at - '0');
     }
-    *ret_after = at + 2; /* () */
+    *ret_after = at + 2; /* skip the parentheses */
     return n < KL_DUCK_MAX_SCANS && end - at >= 2 && at[0] == '(' && at[1] == ')' ? (int)n : -1;
 }
 

@@ -1,42 +1,48 @@
-/* Queries over many archived rows: DuckDB reads the files itself. */
+/* Rewrites queries over many archived rows so that DuckDB reads the Parquet files directly. */
 #ifndef KL_ENGINE_REQUEST_READ_PARQUET_H
 #define KL_ENGINE_REQUEST_READ_PARQUET_H
 
 #include "engine/scan/tiers.h"
 
-/* Rows of a partition from which on that is worth it; fewer go through blocks, which stay in memory. */
+/* Minimum number of archived rows in a partition for reading its files directly. Fewer rows are read through blocks
+ * that stay cached in memory. */
 #define KL__DIRECT_ROWS 10000
 
-/* What a statement's scans become. */
+/* The result of rewriting a statement's scans to read Parquet files directly. */
 struct kl__direct {
-    struct kl_slice sql; /* of the statement: names of scans replaced where files are read. Empty: nowhere */
+    struct kl_slice sql; /* the statement with its scan names replaced by file reads; empty if no scan was replaced */
     uint64_t plan_id;
     struct kl__direct_scan {
-        int64_t watermark; /* 0: as ever. Else the scan delivers what is above it */
-        int64_t marks_of;  /* a scan of dead rows: number of the scan whose table it is about; -1: none such */
+        int64_t watermark; /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
+        int64_t marks_of;  /* for a scan of dead rows, the index of the scan whose table it covers; otherwise -1 */
     } scans[KL_DUCK_MAX_SCANS];
-    size_t n_scans; /* those of dead rows follow the statement's own */
+    size_t n_scans; /* number of scans, including the dead-row scans that follow the statement's own */
     struct kl__direct_file {
         struct kl__direct_file *next;
         const char *path;
-    } * files; /* in use until kl__direct_done */
+    } * files; /* segment files that stay in use until kl__direct_done is called */
 };
-/* place: of a scan, at the statement's snapshot. */
+/* Input of kl__direct. The `partition` callback returns the partition that a scan reads, at the statement's
+ * snapshot. */
 struct kl__direct_input {
     const struct kl_plan *plan;
     struct kl__partition (*partition)(void *ctx, const struct kl_plan_scan *s);
     void *ctx;
     struct kl_arena *arena;
 };
+/* Rewrites the plan's SQL so that scans of many archived rows read their Parquet files directly. The result is
+ * allocated in in->arena. The caller must call kl__direct_done afterwards. */
 enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret, struct kl_err *err);
-void kl__direct_done(struct kl_engine *e, const struct kl__direct *d); /* after a failure too */
-/* The text with the relations that are not empty in place of name0(), name1() .. Names inside of quotes are somebody's
- * text. */
+/* Releases the segment files that kl__direct acquired. Must also be called if kl__direct failed. */
+void kl__direct_done(struct kl_engine *e, const struct kl__direct *d);
+/* Appends `sql` to `out`, replacing the calls name0(), name1() and so on with the corresponding nonempty entries of
+ * `relations`. Quoted text is user data and is left unchanged. */
 void kl__replace_names(
     struct kl_slice sql, const char *name, const struct kl_slice *relations, size_t n, struct kl_buf *out);
-/* The _seq of dead rows at or below `watermark`. */
+/* Opens a source that returns the _seq of each dead row at or below `watermark`. The caller closes the source. */
 struct kl_source *kl__scan_marks(const struct kl__partition *p, int64_t watermark);
-/* Rows of the segments of a partition that matter, tombstones among them. */
+/* Counts the rows, including tombstones, in those segments of a partition that their statistics do not rule out for the
+ * query. */
 enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struct kl_err *err);
 
 #endif

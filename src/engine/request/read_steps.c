@@ -1,8 +1,9 @@
-/* Runs a plan with steps within a budget: see read_steps.h.
+/* Runs a plan with steps within a cost budget. See read_steps.h.
  *
- * Of the orders that a query has, the one that is hoped to be cheapest runs first. If that hope rests on a LIMIT, it
- * gets only what the safe order would cost, and then that one starts over. When the statement's budget is spent too,
- * the caller turns to somebody else. Rows wait meanwhile, so that none is sent twice. */
+ * The join order with the lowest optimistic cost estimate runs first. If that estimate relies on a LIMIT stopping
+ * early, the order may spend only what the safe order (the cheapest without an early stop) would cost, and the query
+ * then restarts with the safe order. If the statement's budget is exceeded too, the caller restarts the query on
+ * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
 #include "engine/request/read_steps.h"
 
 #include <stdlib.h>
@@ -22,8 +23,8 @@ static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, con
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
     struct kl_scan scan = {.slots = step->slots, .n_slots = step->n_slots, .guard = step->guard, .arena = ev->arena};
-    /* The plan held when the moment was taken, and a step may be opened long after: an index that has gone since was
-     * whole then. */
+    /* The plan was valid when the snapshot was taken. A step may be opened much later, but an index that has been
+     * dropped since is still complete in that snapshot. */
     scan.is_asked = true;
     return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
 }
@@ -40,11 +41,12 @@ static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
 static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
-    /* A value of the path may be a subquery, of which each order has its own. */
+    /* A value of the path may be a subquery, of which each join order has its own copy. Counting is skipped if the plan
+     * uses a sequence. */
     return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
 }
 
-/* ---- rows that wait ---- */
+/* ---- buffered rows ---- */
 
 struct held {
     struct kl_sink sink;
@@ -56,7 +58,7 @@ struct held {
     struct kl_kept rows;
 };
 
-/* From here on nobody starts over. */
+/* Sends the buffered rows and stops buffering. Also removes the budget, because the query can no longer restart. */
 static enum kl_rc let_flow(struct held *h, struct kl_err *err) {
     h->is_flowing = true;
     h->budget->most = UINT64_MAX;
@@ -75,7 +77,8 @@ static enum kl_rc held_begin(struct kl_sink *s, const struct kl_sink_col *cols, 
     return h->budget->most == UINT64_MAX ? let_flow(h, err) : KL_OK;
 }
 
-/* A query that has found so much within its budget finds rows about as fast as anybody could send them. */
+/* Buffers a row. If the buffer is full, a query on the event loop moves to the query pool. A query in the pool starts
+ * sending instead, because it evidently finds rows about as fast as they can be sent. */
 static enum kl_rc held_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct held *h = KL_CONTAINER_OF(s, struct held, sink);
     if (!h->is_flowing && h->rows.arena.used < (h->on_loop ? KL__HERE_BYTES : HELD_BYTES) &&
@@ -93,7 +96,8 @@ static void held_end(struct kl_sink *s, uint64_t rows) {
     }
 }
 
-/* rows: of a query over one table; NULL: it has steps. */
+/* Runs one join order with its rows buffered, and sends them if it succeeds. `rows` is the source of a single-table
+ * query, or NULL for a query with steps. */
 static enum kl_rc run_held(struct kl__run *r, const struct kl_select *order, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err) {
     struct held h = {
@@ -122,13 +126,15 @@ enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struc
     return rc;
 }
 
-/* ---- which way ---- */
+/* ---- choosing the join order ---- */
 
-/* Under execution.random_ways a budget ends anywhere. */
+/* Returns the budget `most`, or sometimes a random one if execution.random_ways is set. */
 static uint64_t any_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
+/* Runs the most promising join order, and then the safe order if the first exceeds its share of the budget. Returns
+ * KL_E_COSTLY if the estimated or actual cost exceeds the statement's budget. */
 static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err *err) {
     const struct kl__steps_read *in = t->in;
     struct kl__run *r = t->run;
@@ -183,7 +189,7 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     return rc;
 }
 
-/* ---- DuckDB in its place ---- */
+/* ---- the sink for a fallback to DuckDB ---- */
 
 static enum kl_rc stand_in_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);

@@ -1,4 +1,4 @@
-/* A request of 1..n statements, and a query outside of one. */
+/* The interface for running a request of one or more statements, and for running a query outside a request. */
 #ifndef KL_ENGINE_REQUEST_REQUEST_H
 #define KL_ENGINE_REQUEST_REQUEST_H
 
@@ -6,143 +6,165 @@
 #include "engine/shard/shard.h"
 #include "sql/plan/guard.h"
 
-/* ---- one request: 1..n statements ---- */
-/* A text with parameters of its own. */
+/* ---- a request of one or more statements ---- */
+/* One SQL text of a request, with its own parameters. */
 struct kl_exec_part {
-    struct kl_slice sql;         /* one or more statements */
-    const struct kl_val *params; /* $1.. of all of them */
+    struct kl_slice sql;         /* text of one or more statements */
+    const struct kl_val *params; /* values of $1, $2 and so on, shared by all statements in the text */
     size_t n_params;
 };
-/* What follows COPY .. FROM STDIN in its request. Everything here runs on the loop. */
+/* The source of the data that follows COPY .. FROM STDIN in a request. All callbacks run on the event loop. */
 struct kl_feed {
-    /* Asks for the next piece of text, into `out`, which is cleared; `take` comes later, or at once. */
+    /* Requests the next chunk of input, which replaces the contents of `out`. The source calls `take` when the chunk is
+     * available, possibly before this function returns. */
     void (*read)(struct kl_feed *f, struct kl_buf *out);
-    void (*stop)(struct kl_feed *f); /* the piece that was asked for is not wanted any more: `take` does not come */
-    uint64_t rows_before;            /* of the same import, in earlier requests with the same key */
-    _Atomic int percent;             /* of the import that has come; -1: not known. Any thread reads it */
-    /* the reader's: last, the text ends with it; rc, with err, there will be none */
+    void (*stop)(struct kl_feed *f); /* Cancels a pending read, so that `take` is not called for it. */
+    /* number of rows of the same import that earlier requests with the same Idempotency-Key sent */
+    uint64_t rows_before;
+    _Atomic int percent; /* percentage of the import received so far, or -1 if unknown; may be read from any thread */
+    /* Set by the reader and called when a read completes. `last` is true for the final chunk. If rc is not KL_OK, the
+     * read has failed with `err` and there is no chunk. */
     void (*take)(struct kl_feed *f, bool last, enum kl_rc rc, const struct kl_err *err);
     void *reader;
 };
 
-/* What a statement would answer, and what it takes. */
+/* The parameter types and result columns of a statement. */
 struct kl_description {
-    /* in: the types that the client gives, KL_T_NULL where the statement decides; there may be fewer than it has.
-     * out: the types of all its parameters, in the request's arena */
+    /* On input, the parameter types that the client specifies, with KL_T_NULL for those to infer; there may be fewer
+     * than the statement has. On output, the types of all parameters, allocated in the request's arena. */
     const struct kl_type *params;
     size_t n_params;
-    /* out */
+    /* output fields */
     bool has_rows;
-    const struct kl_sink_col *cols; /* in the request's arena */
+    const struct kl_sink_col *cols; /* result columns, allocated in the request's arena */
     size_t n_cols;
 };
 
-/* A transaction that the caller has begun without a statement. It needs keep_transaction. At READ COMMITTED a request
- * may end with KL_E_DECLINED: another transaction has locked a row, nothing was done, and it has to be sent again. */
+/* A transaction block that the caller has started without sending a BEGIN statement to the engine. It requires
+ * keep_transaction. At READ COMMITTED, a request fails with KL_E_DECLINED if another transaction has locked a row; it
+ * has then had no effect and must be sent again. */
 struct kl_exec_block {
     bool begun;
-    bool implicit;       /* without a BEGIN of the client's: a statement that no transaction takes may run by itself */
-    bool read_committed; /* else serializable */
-    bool read_only;      /* also when none has begun */
-    int64_t started_us;  /* the value of now(); 0: the engine uses its own clock */
+    /* true if the client sent no BEGIN; a statement that is not allowed in a transaction may then run on its own */
+    bool implicit;
+    bool read_committed; /* true for READ COMMITTED, false for SERIALIZABLE */
+    bool read_only;      /* rejects writes, even if no transaction has begun */
+    int64_t started_us;  /* the value of now(), or 0 to use the engine's clock */
 };
 
-/* Something of the caller's own scope that commits with a transaction's rows, or not at all. */
+/* A hook that writes additional records in the caller's scope, which are committed atomically with a transaction's
+ * rows. */
 struct kl__writer;
 struct kl_exec_rider {
-    /* On the writer, after the last statement; an error rolls the transaction back. matched: rows that its writes have
-     * changed, or found to be so already. */
+    /* Called on the writer thread after the last statement. An error rolls back the transaction. `matched` is the
+     * number of rows that the transaction's writes changed or found to have the new values already. */
     enum kl_rc (*apply)(struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err);
 };
 
 struct kl_exec {
-    /* in */
-    struct kl_session session; /* user, role, actor, ns ...; USE changes ns for later statements */
+    /* input fields */
+    struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */
     const struct kl_exec_part *parts;
-    size_t n_parts;   /* 1 or more */
-    bool transaction; /* all statements are one, without a BEGIN */
-    /* A transaction that is open at the request's end stays so for later requests of the same actor. Else it is rolled
-     * back, and the request fails. */
+    size_t n_parts;   /* at least 1 */
+    bool transaction; /* runs all statements as one transaction, without a BEGIN */
+    /* If true, a transaction that is open at the end of the request stays open for later requests of the same actor.
+     * Otherwise it is rolled back and the request fails. */
     bool keep_transaction;
-    struct kl_slice transaction_id; /* in: the one to go on in, or empty; out: the one that is open, or empty */
-    /* The only statement is described, not run: its part has no params, and the sink is not called. NULL: it runs. */
+    /* on input, the transaction to continue; on output, the transaction that is still open; empty if there is none */
+    struct kl_slice transaction_id;
+    /* If not NULL, the request's only statement is described instead of run. Its part must have no parameters, and the
+     * sink is not called. */
     struct kl_description *describe;
-    struct kl_feed *feed;        /* for the only statement, which is a COPY; NULL: nothing follows */
-    struct kl_exec_rider *rider; /* needs `transaction` and a write; NULL: none */
+    struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
+    struct kl_exec_rider *rider; /* optional commit hook; requires `transaction` and at least one write */
     struct kl_exec_block block;
-    struct kl_slice role; /* every statement runs as inside EXECUTE AS USER; empty: as the session's user */
-    bool sets_timeout;    /* of statements, in place of the server's */
-    int64_t timeout_ms;   /* then; 0: none */
-    /* The request happens once: sent again under this key within a day, it is answered as the first time. Then the
-     * other two are called, on whatever thread it is. Empty: it happens as often as it comes. */
+    struct kl_slice role; /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
+    bool sets_timeout;    /* true if timeout_ms overrides the server's statement timeout */
+    int64_t timeout_ms;   /* statement timeout if sets_timeout is true; 0 means no timeout */
+    /* The Idempotency-Key, or empty. A request that is sent again with the same key within a day receives the first
+     * response instead of running again. A key requires get_response and set_response, which may be called on any
+     * thread. */
     struct kl_slice once_key;
-    bool passed_on;           /* by another server, which took this one for the leader: KL_E_NOT_LEADER if it is not */
-    int64_t max_staleness_ms; /* in a cluster: it may miss what others have committed for so long; -1: any */
-    bool brings_files;        /* that kl_engine_upload has stored */
-    struct kl_slice once_asked; /* what it asks for, where the parts' texts differ each time; empty: they tell */
-    struct kl_slice (*answered)(struct kl_exec *x);              /* all that the sink was given, as text */
-    void (*answer)(struct kl_exec *x, struct kl_slice answered); /* such a text in place of all results */
-    struct kl_sink *sink;                                        /* one begin..end or message per statement, in order */
-    struct kl_arena *arena;                                      /* of the request; used by whichever thread runs it */
-    struct kl_charge *charge; /* pays for the memory that the request takes; NULL: nobody does */
-    _Atomic bool cancelled;   /* set when the client has gone */
-    /* On the loop, when it has waited for the commits of a cluster, which may have ended the session. Or NULL. */
+    /* true if another node forwarded the request; it fails with KL_E_NOT_LEADER unless this node is the leader */
+    bool passed_on;
+    int64_t max_staleness_ms; /* in a cluster, how far reads may lag behind the latest commit; -1 means no limit */
+    bool brings_files;        /* true if the request includes files that kl_engine_upload has stored */
+    /* if not empty, identifies the request for idempotency instead of its SQL text, which may differ between retries */
+    struct kl_slice once_asked;
+    struct kl_slice (*answered)(struct kl_exec *x); /* Returns everything that the sink has received, as text. */
+    /* Uses text that get_response returned earlier as the response, instead of all results. */
+    void (*answer)(struct kl_exec *x, struct kl_slice answered);
+    struct kl_sink *sink;     /* receives one result set (begin to end) or one message per statement, in order */
+    struct kl_arena *arena;   /* the request's arena, used by whichever thread is running the request */
+    struct kl_charge *charge; /* accounts for the request's memory; NULL if it is not accounted for */
+    _Atomic bool cancelled;   /* set when the client has disconnected */
+    /* Optional callback that checks the caller again after a read barrier, because the commits applied in the meantime
+     * may have ended the session. Called on the event loop. */
     enum kl_rc (*check_caller)(struct kl_exec *x);
-    void (*done)(struct kl_exec *x); /* on the loop, exactly once; may run before kl_engine_exec returns */
+    /* Called exactly once on the event loop when the request ends, possibly before kl_engine_exec returns. */
+    void (*done)(struct kl_exec *x);
     void *ctx;
-    /* out: state while a sink function runs */
-    struct kl_slice as_user;      /* of the statement whose result is being written */
-    size_t statement;             /* its index */
-    uint64_t rows;                /* of the newest result or message: set by whoever implements the sink; may stay 0 */
-    _Atomic uint64_t rows_so_far; /* of the result under way; the same */
-    /* out: at done */
-    int64_t change;    /* number of its last commit that UNDO can take back; 0: none */
-    bool under_policy; /* a statement names a table whose policies hide rows from its caller */
-    bool repeated;     /* the answer is that of the first time */
+    /* output fields that are valid while a sink callback runs */
+    struct kl_slice as_user; /* user of the statement whose result is being written */
+    size_t statement;        /* zero-based index of that statement */
+    uint64_t rows; /* row count of the latest result or message; set by the sink implementation, which may leave it 0 */
+    _Atomic uint64_t rows_so_far; /* number of rows in the current result so far; also set by the sink implementation */
+    /* output fields that are valid when `done` is called */
+    int64_t change;    /* change ID of the request's last commit that UNDO can revert; 0 if there is none */
+    bool under_policy; /* true if a statement uses a table whose policies hide rows from the caller */
+    bool repeated; /* true if the response is the stored response of an earlier request with the same Idempotency-Key */
     enum kl_rc rc;
-    struct kl_err err; /* message prefixed "Statement N failed: " when execution of statement N failed; position is in
-                          the text of the request or part */
-    struct kl_slice failed_sql; /* text of the failing statement */
-    char failed_table[64 + 1];  /* that it writes, when it has violated a constraint; else empty */
-    struct kl__lent *lent;      /* messages of topics that the answer hands out, or NULL */
-    /* the engine's own */
+    /* The error. Its message starts with "Statement N failed: " if executing statement N failed. Its position is
+     * relative to the text of the request or part. */
+    struct kl_err err;
+    struct kl_slice failed_sql; /* text of the statement that failed */
+    char failed_table[64 + 1];  /* target table of the failed statement after a constraint violation; otherwise empty */
+    struct kl__lent *lent;      /* topic messages that the response delivers to a consumer group, or NULL */
+    /* private to the engine */
     void *run;
 };
+/* Starts running the request x, and calls x->done when it has finished. The caller must keep x valid until then. Called
+ * on the event loop that l belongs to. */
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
-/* PostgreSQL's command tag of the statement whose sink function `end` or `message` runs: "INSERT 0 3", "DROP TABLE". */
+/* Appends the PostgreSQL command tag of the current statement, such as "INSERT 0 3" or "DROP TABLE". Must be called
+ * from the sink's `end` or `message` callback. */
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out);
-/* The error of a request for which kl_cluster_when_read has failed. */
+/* Sets and returns the error for a request whose read barrier (kl_cluster_when_read) has failed. */
 enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err);
 #define KL_TRANSACTION_LOST "The transaction is lost with the server that had it: begin it again"
-/* False: nothing in it ends an open transaction by keeping what it did. */
+/* Returns false if the SQL text certainly contains no statement that commits an open transaction. */
 bool kl_engine_may_commit(struct kl_slice sql);
-/* The answer did not reach the client: x->lent is given back, for others to have at once. On the loop, after `done`;
- * twice is fine. */
+/* Releases the topic messages in x->deliveries for immediate redelivery, because the response did not reach the client.
+ * Called on the event loop after `done`. Calling it twice is harmless. */
 void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x);
 
 /* ---- a query outside a request ---- */
-/* One run of a query's plan. */
+/* The arguments for one execution of a query plan. */
 struct kl_query_run {
-    const struct kl_session *session; /* whose rows it sees */
-    const struct kl_bound *bound;     /* plan (SELECT or DUCK) and values */
-    struct kl_sink *sink;             /* takes the rows, and bounds their number by refusing one */
-    const _Atomic bool *cancelled;    /* looked at now and then: KL_E_CANCELLED; NULL: never */
-    int64_t timeout_ms;               /* 0: that of statements; KL_E_TIMEOUT */
-    int64_t *turns_us;                /* as in struct kl_eval, when the native executor runs it; NULL */
-    struct kl_reads *reads;           /* gets the rows on which the result depends (sql/exec/reads.h); NULL */
+    const struct kl_session *session; /* determines which rows the query can see */
+    const struct kl_bound *bound;     /* a KL_PLAN_SELECT or KL_PLAN_DUCK plan with its parameter values */
+    struct kl_sink *sink;             /* receives the rows, and can limit their number by rejecting one */
+    const _Atomic bool *cancelled; /* optional flag that is polled; if it is set, the query fails with KL_E_CANCELLED */
+    int64_t timeout_ms; /* time after which the query fails with KL_E_TIMEOUT; 0 uses the statement timeout */
+    /* optional; lowered to the time at which a comparison with the clock will change its result (see struct kl_eval);
+     * only the native executor sets it */
+    int64_t *turns_us;
+    struct kl_reads *reads; /* optional; receives the rows on which the result depends (sql/exec/reads.h) */
 };
-/* Runs it on the calling thread, which is one of the query pool, within the limits on memory and rows that any SELECT
- * has. All that it reads is of one moment after the call began: it sees every change that the listener has heard of by
- * then. KL_E_STALE_PLAN: the catalog has changed, bind again. */
+/* Runs a query on the calling thread, which must belong to the query pool, with the usual memory and row limits of a
+ * SELECT. All reads use one snapshot taken after the call began, so the query sees every change that the listener had
+ * been notified of by then. Returns KL_E_STALE_PLAN if the catalog has changed and the query must be bound again. */
 enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, struct kl_err *err);
-/* What a plan reads for a user: each partition once. table is borrowed from the plan, user from the argument (empty:
- * SHARED). Returns how many. */
+/* A partition that a plan reads. `table` is borrowed from the plan. `user` is borrowed from the argument of
+ * kl_engine_query_reads, and is empty for a SHARED table. */
 struct kl_partition {
     struct kl_table *table;
     struct kl_slice user;
     uint16_t shard;
 };
 #define KL_QUERY_PARTITIONS_MAX (KL_DUCK_MAX_SCANS + KL_SUBQUERIES_MAX)
+/* Stores in `ret` the distinct partitions that a plan reads for a user, and returns their number. System tables are
+ * omitted. */
 size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
     struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]);
 

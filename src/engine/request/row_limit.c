@@ -1,4 +1,4 @@
-/* See row_limit.h. */
+/* A sink that enforces the configured row limits of a SELECT. See row_limit.h. */
 #include "engine/request/row_limit.h"
 
 static enum kl_rc limited_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
@@ -27,7 +27,7 @@ struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_l
     if (!has_limit && o->default_query_limit > 0) {
         most = KL_MIN(most, o->default_query_limit);
     }
-    if (most == UINT64_MAX || to != r->x->sink) { /* a query inside a write takes all its rows */
+    if (most == UINT64_MAX || to != r->x->sink) { /* a query inside a write is never limited */
         return to;
     }
     *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};

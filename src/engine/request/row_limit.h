@@ -1,5 +1,5 @@
-/* A limit on the rows of a SELECT: default_query_limit cuts one that has no LIMIT, max_query_limit every one. Both are
- * off unless configured. */
+/* Limits the number of rows that a SELECT returns. default_query_limit applies to queries without a LIMIT, and
+ * max_query_limit to all queries. Both are disabled by default. */
 #ifndef KL_ENGINE_REQUEST_ROW_LIMIT_H
 #define KL_ENGINE_REQUEST_ROW_LIMIT_H
 
@@ -10,9 +10,11 @@ struct kl__row_limit {
     struct kl_sink *to;
     uint64_t left, seen;
 };
-/* The sink for the executor: `to` itself, or that of l, which ends it with KL_E_END. */
+/* Returns the sink that the executor should use: `to` if no limit applies, or else l's sink, which stops the executor
+ * with KL_E_END at the limit. */
 struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l);
-/* What the executor has ended with. If it stopped because the limit was reached, that is a result. */
+/* Converts the executor's result code. If the executor stopped at the row limit, ends the result and returns KL_OK;
+ * otherwise returns rc. */
 enum kl_rc kl__limit_reached(struct kl_sink *sink, const struct kl_sink *to, enum kl_rc rc);
 
 #endif

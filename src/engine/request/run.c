@@ -1,7 +1,7 @@
-/* What every request goes through, whatever its statements are: a run in the request's arena, which moves between the
- * request's loop, the query pool and the writers, and ends with one answer.
+/* The lifecycle that all requests share. A run is allocated in the request's arena, moves between the request's event
+ * loop, the query pool and the writer threads, and ends with one response.
  *
- * engine/exec.c decides what comes next; statements come back to it through r->go_on. */
+ * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "engine/request/once.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
@@ -10,7 +10,7 @@
 
 #include <stdio.h>
 
-#define FAILED_SQL_BYTES 4000 /* of a statement that has lost its values */
+#define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
 
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*go_on)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
@@ -44,9 +44,10 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     return r;
 }
 
-/* ---- the end ---- */
+/* ---- ending a request ---- */
 
-/* Out of memory has many messages; the budget's own says what to do. */
+/* Replaces the error with the memory budget's own if the budget rejected an allocation. Running out of memory can cause
+ * many different errors, but only the budget's explains what to do. */
 static enum kl_rc name_refusal(struct kl__run *r, enum kl_rc rc) {
     const struct kl_charge *c = r->x->charge;
     return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
@@ -66,6 +67,8 @@ void kl__run_release_statements(struct kl__run *r) {
     }
 }
 
+/* Releases the run's resources, detaches or rolls back its transaction, and calls the request's `done` callback with
+ * the final result. */
 static void end_run(struct kl__run *r, enum kl_rc rc) {
     struct kl_exec *x = r->x;
     size_t plans = kl_plan_cache_size(r->l->cache);
@@ -87,7 +90,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
 
 void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, name_refusal(r, rc)); }
 
-/* Errors are copied into logs and tickets: passwords and credentials do not come back in them. */
+/* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
 void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_buf text = {0};
     r->x->failed_sql = s->text.text;
@@ -98,7 +101,8 @@ void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
-/* A COMMIT may end a transaction that earlier requests have written in. */
+/* Returns true if a statement that can no longer be rolled back has changed something. A COMMIT without a BEGIN counts,
+ * because earlier requests may have written in its transaction. */
 static bool has_changed_something(const struct kl__run *r) {
     bool has_begun = false;
     for (size_t i = 0; i < r->n_final; i++) {
@@ -116,11 +120,12 @@ static bool has_changed_something(const struct kl__run *r) {
 
 void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     const struct kl__stmt *s = &r->stmts[r->i];
-    if (rc == KL_E_CANCELLED) { /* one message, whichever part noticed it */
+    if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
         kl_until_fail(rc, r->err);
     }
     rc = name_refusal(r, rc);
-    if (rc == KL_E_NOT_LEADER && has_changed_something(r)) { /* that code has the whole request sent again */
+    if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
+        /* KL_E_NOT_LEADER would cause the whole request to be sent again. */
         rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
             "The cluster's leader changed: the statements before this one were done, this one and the rest were not");
     }
@@ -140,7 +145,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     end_run(r, rc);
 }
 
-/* ---- a statement ---- */
+/* ---- running a statement ---- */
 
 static int64_t transaction_start_us(const struct kl__run *r) {
     if (r->x->block.started_us != 0) {
@@ -158,7 +163,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->i = i;
     r->gave_up = 0;
     r->ctx.session = &s->session;
-    if (s->place == 0 && s->piece == 0) { /* the steps of one statement share its time */
+    if (s->place == 0 && s->piece == 0) { /* all steps and pieces of a statement share one timestamp */
         r->ctx.statement_us = kl_clock_wall_us();
     }
     r->ctx.now_us = transaction_start_us(r);
@@ -206,7 +211,8 @@ static bool changes_nothing(enum kl_plan_kind k) {
 
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
-    bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0; /* EXECUTE AS USER */
+    /* true if the statement runs under EXECUTE AS USER */
+    bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0;
     if (wrapped) {
         kl_engine_acted(r->e, &s->session, s->bound.plan->kind, r->x->arena);
     }
@@ -218,7 +224,7 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
-/* A query must be killed without a leader too: its entry follows when there is one. */
+/* KILL QUERY and KILL LIVE QUERY must work without a leader. Their audit entries are written once there is one. */
 enum kl_rc kl__run_check_audit(struct kl__run *r) {
     for (size_t i = 0; i < r->n; i++) {
         const struct kl__stmt *s = &r->stmts[i];
@@ -233,7 +239,7 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
     return KL_OK;
 }
 
-/* ---- from thread to thread ---- */
+/* ---- moving between threads ---- */
 
 static void run_step(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
@@ -273,7 +279,7 @@ static void send_in_pool(struct kl__run *r) {
 
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
     if (bytes > KL__HERE_BYTES) {
-        if (r->beside != NULL) { /* other writers must not wait for the pool */
+        if (r->beside != NULL) { /* Release the hold, so that other writes do not wait for the query pool. */
             kl__txn_hold_end(r->beside->hold);
             r->beside->hold = NULL;
         }

@@ -1,4 +1,5 @@
-/* A request while it runs, for the files of this folder and for statements of other kinds. */
+/* The state of a running request. It is used by the files in this directory and by the code for other kinds of
+ * statements. */
 #ifndef KL_ENGINE_REQUEST_RUN_H
 #define KL_ENGINE_REQUEST_RUN_H
 
@@ -7,8 +8,9 @@
 #include "engine/jobs/running.h"
 #include "engine/txn/txn.h"
 
-#define KL__LOOP_SCAN_ROWS 512 /* a scan longer than this leaves the loop */
-#define KL__TURN_NS 5000000    /* for which a request may bind, or run short statements, before it leaves the loop */
+#define KL__LOOP_SCAN_ROWS 512 /* a scan of more rows than this moves from the event loop to the query pool */
+/* time that a request may spend binding or running short statements before it yields the event loop */
+#define KL__TURN_NS 5000000
 #define KL__AT_ONCE UINT64_MAX
 
 struct kl__copy;
@@ -21,82 +23,94 @@ struct kl__txn;
 /* One statement of a request. */
 struct kl__stmt {
     struct kl_stmt_text text;
-    const struct kl_exec_part *part; /* where it stands, with its parameters */
-    size_t number;                   /* in the request, from 1 */
-    /* One of several steps that the statement was taken apart into (sql/statement/data_cte.c); NULL: it is whole */
+    const struct kl_exec_part *part; /* the request part that contains the statement and its parameters */
+    size_t number;                   /* 1-based position in the request */
+    /* If the statement was split into steps (sql/statement/data_cte.c), the step that this entry represents; otherwise
+     * NULL. */
     const struct kl_sql_step *step;
-    size_t place, n_steps; /* of the step; how many there are */
-    /* The same for one that was taken apart into statements that run one by one (sql/command/pieces.c); 0: none */
+    size_t place, n_steps; /* index of this step, and the total number of steps */
+    /* If the statement was split into pieces that run one by one (sql/command/pieces.c), the index of this piece and
+     * the total number of pieces; otherwise both are 0. */
     size_t piece, n_pieces;
-    struct kl_table *given;    /* what its RETURNING answers, for the next steps; counted, or NULL */
-    struct kl__rows *rows;     /* the same, once it has run */
-    struct kl_slice inner;     /* what is bound: the text, or what EXECUTE AS USER wraps */
-    struct kl_session session; /* it runs with */
+    /* table definition through which later steps read this step's RETURNING rows; holds a reference, or is NULL */
+    struct kl_table *given;
+    struct kl__rows *rows;     /* the RETURNING rows, after the step has run */
+    struct kl_slice inner;     /* text to bind: the whole statement, or the statement inside EXECUTE AS USER */
+    struct kl_session session; /* session in which the statement runs */
     struct kl_bound bound;
     bool is_bound;
 };
 
-#define KL__STALE_RETRIES 50 /* of a statement whose table changes again and again between binding and running */
+/* maximum number of retries for a statement whose table keeps changing between binding and execution */
+#define KL__STALE_RETRIES 50
 
-/* Lives in the request's arena. It belongs to one thread at a time, which lets go of it by posting it. */
+/* A running request, allocated in the request's arena. One thread owns it at a time, and gives up ownership by posting
+ * it to another thread. */
 struct kl__run {
     union {
-        struct kl_task task; /* to the loop */
-        struct kl_turn turn; /* to the pool: begins with the same task */
+        struct kl_task task; /* used to post the run to the event loop */
+        struct kl_turn turn; /* used to post the run to the query pool; starts with the same task */
     };
-    void (*step)(struct kl__run *r); /* what the task does */
+    void (*step)(struct kl__run *r); /* function that the posted task calls */
     struct kl_exec *x;
-    struct kl_err *err;     /* the request's, at x->err */
-    struct kl__query query; /* in system.queries, once it has left the loop */
+    struct kl_err *err;     /* points to x->err */
+    struct kl__query query; /* entry in system.queries, registered once the request has left the event loop */
     struct kl_engine_loop *l;
     struct kl_engine *e;
-    void (*go_on)(struct kl__run *r); /* a step is done, and rc is set: on to the next one. On the loop */
+    /* Continues the request after an asynchronous step has finished and set rc. Called on the event loop. */
+    void (*go_on)(struct kl__run *r);
     struct kl__stmt *stmts;
     size_t n, cap, i;
-    size_t n_final;                  /* the first statements, which no later error takes back */
-    struct kl__open_txn *open;       /* in which its statements run; NULL: in none that outlives a request */
-    struct kl_catalog_state defined; /* COMMIT under way of definitions; else zero */
-    struct kl__once *once;           /* the request happens once (once.h); NULL: it does not matter */
-    enum kl_executor executor;       /* that statements are bound for */
-    struct kl_type *inferred;        /* as in struct kl_sql_ctx */
-    int64_t timeout_ms;              /* of a statement; 0: none */
-    bool timeout_given;              /* by SET: else COPY .. TO STORAGE takes as long as its rows do */
+    size_t n_final;                  /* number of leading statements that a later error can no longer roll back */
+    struct kl__open_txn *open;       /* the open transaction (txn/open.h) in which the statements run, or NULL */
+    struct kl_catalog_state defined; /* catalog state of a transaction with DDL while it commits; otherwise zero */
+    struct kl__once *once;           /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
+    enum kl_executor executor;       /* executor for which statements are bound */
+    struct kl_type *inferred;        /* receives inferred parameter types; see struct kl_sql_ctx */
+    int64_t timeout_ms;              /* statement timeout; 0 means no timeout */
+    bool timeout_given; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
     struct kl_sequence_calls sequences;
-    struct kl__held_counters counters; /* that these have moved outside of an open transaction */
-    struct kl_last_ids last_ids;       /* of a request that has no connection */
-    struct kl__gathering *gathering;   /* of the statement in pieces that is under way, or NULL */
-    int64_t txn_started_us;            /* while kl__txn_run is running: the value of now(); else 0 */
-    struct kl_sql_budget binding;      /* for the current turn on the loop */
-    size_t bind_until;                 /* the statements from i up to this one must be bound in the pool; 0: none */
-    size_t bound_until;                /* the same, once they have been: they are not bound again before they start */
-    void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* see kl__run_send */
-    /* the statement under way */
+    struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
+    struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
+    struct kl__gathering *gathering;   /* collects the results of the pieces of the current statement, or is NULL */
+    int64_t txn_started_us;            /* the value of now() while kl__txn_run is running; otherwise 0 */
+    struct kl_sql_budget binding;      /* binding budget for the current turn on the event loop */
+    size_t bind_until; /* if not 0, the statements from i up to this index must be bound in the query pool */
+    /* statements before this index were just bound in the query pool, and are not bound again before they start */
+    size_t bound_until;
+    void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* callbacks passed to kl__run_send */
+    /* state of the current statement */
     struct kl__context ctx;
     int64_t started_ns;
-    unsigned retries;        /* because the schema changed */
-    struct kl_slice message; /* what it answers, set with rc; else empty */
-    enum kl_rc rc;           /* with *err */
-    /* what it reads from */
-    bool is_fresh;                 /* in a cluster: this server had all that was committed when the request came */
-    struct kl__other_rows *others; /* in a cluster: see elsewhere.h */
+    unsigned retries;        /* number of times the statement was retried because the schema changed */
+    struct kl_slice message; /* the statement's result message, set together with rc; otherwise empty */
+    enum kl_rc rc;           /* the statement's result code; the details are in *err */
+    /* data sources of the current statement */
+    /* in a cluster, true if this node has applied everything that was committed when the request arrived */
+    bool is_fresh;
+    struct kl__other_rows *others; /* system table rows fetched from other cluster nodes; see other_nodes.h */
     void (*with_others)(struct kl__run *r);
-    bool here;                    /* on the loop: nothing there may wait */
-    struct kl__row_cache *rows;   /* of the loop, while it reads there; else NULL */
-    struct kl__scanned *scanned;  /* EXPLAIN ANALYZE, else NULL */
-    struct kl__writer *writer;    /* that a transaction runs on, while it does; else NULL */
-    struct kl_snapshot *snap;     /* that a transaction reads, else NULL */
-    struct kl__read_view *view;   /* the moment that the statement under way reads, or NULL */
-    struct kl__as_of *as_of;      /* SELECT .. AS OF under way, else NULL */
-    struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
-    int64_t *turns_us;            /* for struct kl_eval, or NULL */
-    struct kl_reads *reads;       /* likewise */
-    uint64_t dice;                /* likewise, with execution.random_ways */
-    uint64_t gave_up; /* what the statement had spent natively when it went to DuckDB, or KL__AT_ONCE; 0: it did not */
-    struct kl__analysis *analysis; /* EXPLAIN ANALYZE, else NULL */
-    bool no_rows;                  /* tables read as empty: only the columns of a query are wanted */
-    struct kl__copy *copy;         /* a COPY .. FROM STDIN under way */
-    struct kl__beside *beside;     /* what runs beside the writers, or NULL */
-    struct kl__data_files *files;  /* of COPY .. TO STORAGE; NULL: a query that needs some opens them itself */
+    bool here;                    /* true while reading on the event loop, where nothing may block */
+    struct kl__row_cache *rows;   /* the event loop's row cache while reading on the loop; otherwise NULL */
+    struct kl__scanned *scanned;  /* scan statistics for EXPLAIN ANALYZE; otherwise NULL */
+    struct kl__writer *writer;    /* the writer through which a transaction is currently running; otherwise NULL */
+    struct kl_snapshot *snap;     /* the snapshot that a transaction reads; otherwise NULL */
+    struct kl__read_view *view;   /* the read view (snapshot) of the current statement, or NULL */
+    struct kl__as_of *as_of;      /* state of a running SELECT .. AS OF; otherwise NULL */
+    struct kl_guarding *guarding; /* policy evaluation state if the current query has policy filters; otherwise NULL */
+    int64_t *turns_us; /* passed to struct kl_eval, which reports when a time-dependent result expires; may be NULL */
+    /* passed to struct kl_eval, which records the rows that a live query depends on; may be NULL */
+    struct kl_reads *reads;
+    uint64_t dice; /* random state for struct kl_eval, used when execution.random_ways is set */
+    /* native cost spent before the statement fell back to DuckDB; KL__IMMEDIATE_FALLBACK if it fell back without
+     * trying; 0 if it did not fall back */
+    uint64_t gave_up;
+    struct kl__analysis *analysis; /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
+    bool no_rows;                  /* makes tables appear empty, because only the query's result columns are needed */
+    struct kl__copy *copy;         /* state of a running COPY .. FROM STDIN */
+    struct kl__beside *beside;     /* state of a running optimistic execution, or NULL */
+    /* data files opened by COPY .. TO STORAGE; if NULL, a query that needs files opens them itself */
+    struct kl__data_files *files;
     union {
         struct kl__write write;
         struct kl__ddl *ddl;
@@ -104,58 +118,65 @@ struct kl__run {
     };
 };
 
-/* ---- its life (run.c) ---- */
-/* NULL: the request has no memory left. */
+/* ---- lifecycle of a run (run.c) ---- */
+/* Allocates a run in the request's arena. Returns NULL if the request's memory is exhausted. */
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*go_on)(struct kl__run *r));
-/* Answers the request. The run is gone after it. On the loop, like the two below. */
+/* Ends the request with the result rc and calls its `done` callback. The run is invalid afterwards. Called on the event
+ * loop. */
 void kl__run_end(struct kl__run *r, enum kl_rc rc);
-/* The same with the error of statement r->i. */
+/* Ends the request with the error of statement r->i. The run is invalid afterwards. Called on the event loop. */
 void kl__run_fail(struct kl__run *r, enum kl_rc rc);
-/* Notes the statement's text for the error, without its secrets. */
+/* Stores the statement's text in x->failed_sql for the error response, with secrets redacted. */
 void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s);
-/* Statement i is next: for whom it runs, its time, its place among the results. Any thread. */
+/* Makes statement i the current one, and sets its user, timestamps and result index. May be called on any thread. */
 void kl__run_begin_statement(struct kl__run *r, size_t i);
-/* The request leaves the loop: it is in system.queries from now on. */
+/* Registers the request in system.queries. Called when the request leaves the event loop. */
 void kl__run_enter(struct kl__run *r);
-/* Posts the next step to the request's loop. Any thread. */
+/* Posts `step` to the request's event loop. May be called on any thread. */
 void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r));
-/* In a cluster: the same once this server has applied all that is committed now; r->rc says whether it could. */
+/* Posts `step` to the event loop after a cluster read barrier, that is, once this node has applied everything committed
+ * so far. r->is_caught_up reports whether the barrier succeeded. */
 void kl__run_when_fresh(struct kl__run *r, void (*step)(struct kl__run *r));
+/* Posts r->resume to the request's event loop. May be called on any thread. */
 static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->go_on); }
-/* Gives the run to the query pool, where its user takes turns with others. What does not end in time ends there
- * soon. */
+/* Posts `step` to the query pool, which schedules users fairly and runs a task promptly once its deadline has passed so
+ * that it can fail. Returns an error if the pool is full or the server is shutting down. */
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) KL_MUST_CHECK;
-/* Calls `send`, which writes rows of this size into the sink, and then `sent` on the loop. Large results are written in
- * the query pool. Called on the loop. */
+/* Calls `send`, which writes `bytes` bytes of rows to the sink, and then calls `sent` on the event loop. Large results
+ * are written in the query pool. Called on the event loop. */
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r));
-/* Records a statement that changes nothing: SHOW, DESCRIBE, SUBSCRIBE, KILL LIVE QUERY, KILL JOB, and that it runs
- * inside EXECUTE AS USER. Call it once a statement, when it has been allowed. */
+/* Writes audit log entries for the use of EXECUTE AS USER and for statements that commit no changes, such as SHOW,
+ * DESCRIBE, SUBSCRIBE, KILL LIVE QUERY and KILL JOB. Call it once per statement, after authorization. */
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s);
-/* KL_E_NOT_LEADER: a statement has to be in the audit log, which another server writes. */
+/* Returns KL_E_NOT_LEADER if a statement must run on another node, because that node writes the audit log or because
+ * the statement is a cluster command or uses a sequence. */
 enum kl_rc kl__run_check_audit(struct kl__run *r);
-/* A result without rows for the statement under way. */
+/* Sends a formatted message and a row count, instead of rows, as the result of the current statement. */
 void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) KL_PRINTF(3, 4);
-/* For the expressions of b, whose results go into the arena. */
+/* Initializes *ret for evaluating the expressions of b. Their results are allocated in the arena. */
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret);
 #define KL__ONE_REQUEST                                                                                                \
     "Send BEGIN, its statements and COMMIT in one request, with ; between them, or set \"keep_transaction\" in each."
-/* Logs the statement that has just ended, if it was slow (slow_log.c). */
+/* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
 void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 
-/* ---- its statements (bind.c) ---- */
-enum kl_rc kl__run_check_limits(struct kl__run *r); /* on texts and parameters */
-/* Whether binding takes so long that it is done in the query pool. */
+/* ---- splitting and binding statements (bind.c) ---- */
+/* Checks the request's SQL texts and parameters against the configured limits. */
+enum kl_rc kl__run_check_limits(struct kl__run *r);
+/* Returns true if the request has so much text or so many statements that it must be bound in the query pool. */
 bool kl__binds_long(const struct kl__run *r);
-/* Fills r->stmts. */
+/* Splits the parts into statements and appends them to r->stmts. */
 enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts);
-/* Splits the request and binds every statement: what is wrong with any is found before the first has an effect. */
+/* Splits the request and binds every statement, so that an error in any statement is found before the first one has an
+ * effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache);
-/* Binds a statement (again) against the newest catalog, in the request's namespace of the moment. On the loop it is
- * charged to r->binding, and fails with KL_E_COSTLY when that is exhausted. */
+/* Binds or rebinds a statement against the newest catalog, in the request's current namespace. On the event loop, the
+ * work is charged to r->binding, and the result is KL_E_COSTLY when that budget is exhausted. */
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
 /* Binds the statement if it has no plan, or if the catalog has changed since it was bound. */
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
-/* Does the same for the statements from r->i up to r->bind_until. On an error, r->i is the statement that failed. */
+/* Calls kl__run_bind_if_stale for the statements from r->i up to r->bind_until. On an error, r->i is the statement that
+ * failed. */
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache);
 /* Releases the plans and rows of all statements. */
 void kl__run_release_statements(struct kl__run *r);
@@ -163,137 +184,170 @@ void kl__run_release_statements(struct kl__run *r);
 static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) {
     return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->x->charge};
 }
-/* That statements are bound against: the newest, or its transaction's own. */
+/* Returns the catalog against which statements are bound: the open transaction's own catalog if it has one, or else the
+ * engine's. */
 struct kl_catalog *kl__run_catalog(const struct kl__run *r);
-bool kl__is_dml(const struct kl_plan *p); /* INSERT, UPDATE, DELETE */
-/* Its tables have the schema that it was bound with, its indexes are of use (plan_holds.c). */
+bool kl__is_dml(const struct kl_plan *p); /* Returns true for an INSERT, UPDATE or DELETE plan. */
+/* Returns true if the plan is valid in `cat`: its tables have the schema versions that it was bound with, and its
+ * indexes are ready. Defined in plan_validity.c. */
 bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p);
-bool kl__plan_holds_now(
-    struct kl_engine *e, const struct kl_plan *p); /* in the newest catalog; one atomic read when nothing changed */
+/* Returns true if the plan is valid in the newest catalog. Costs one atomic read if the catalog has not changed. */
+bool kl__plan_holds_now(struct kl_engine *e, const struct kl_plan *p);
 
 /* ---- reading (choose_executor.c, read.c) ---- */
-/* Who reads the rows of a SELECT. */
+/* The executor and thread that run a SELECT. */
 enum kl__reader {
-    KL__READ_HERE,   /* the native executor, at once on the loop */
+    KL__READ_HERE,   /* the native executor, directly on the event loop */
     KL__READ_NATIVE, /* the native executor, in the query pool */
     KL__READ_DUCKDB, /* DuckDB, in the query pool */
 };
-/* scratch: NULL on the loop, where it answers KL__READ_HERE or not. */
+/* Chooses the executor for a query. On the event loop, `scratch` must be NULL, and the result only decides whether the
+ * query stays on the loop (KL__READ_ON_LOOP). */
 enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch);
-/* On the loop. KL_E_COSTLY, KL_E_ARCHIVED: it is not short after all, and has sent nothing. */
+/* Runs a short query on the event loop. Returns KL_E_COSTLY or KL_E_ARCHIVED, without having sent anything, if the
+ * query must move to the query pool after all. */
 enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
-/* In the query pool, or on a writer (r->writer set), where rows are read through the batches of their shards. b: of the
- * statement under way, or of the query inside it. */
+/* Runs a query and sends its rows to `to`. b is the current statement or the query inside it. Called in the query pool,
+ * or on a writer (with r->writer set), where rows are read through the batches of their shards. */
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err);
-/* COPY .. TO STORAGE (copy_to.c), in the query pool. */
+/* Runs COPY .. TO STORAGE in the query pool. Defined in copy_to.c. */
 enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err);
-/* EXPLAIN (explain.c): on the loop; with ANALYZE in the query pool. */
+/* Sends the result of EXPLAIN to the request's sink. Called on the event loop. Defined in explain.c. */
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
+/* Runs the statement for EXPLAIN ANALYZE or EXPLAIN (POLICIES), and sends its plan and statistics to the request's
+ * sink. Called in the query pool. */
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err);
-/* The columns of one of KalamDB's own statements, and of EXPLAIN; n 0: none, or its plan has them (columns.c). */
+/* The fixed result columns of EXPLAIN or of a KalamDB-specific statement (columns.c). */
 struct kl__columns {
     const struct kl_sink_col *list;
     size_t n;
 };
+/* Returns the fixed result columns of a statement. The count is 0 if the statement returns no rows or its plan defines
+ * the columns. */
 struct kl__columns kl__own_columns(const struct kl_bound *b);
-enum kl_rc kl__begin_own_rows(const struct kl__run *r, struct kl_sink *to, struct kl_err *err); /* of statement r->i */
-/* Statements that answer with rows of their own (show.c). */
+/* Begins a result in `to` with the fixed columns of statement r->i. */
+enum kl_rc kl__begin_own_rows(const struct kl__run *r, struct kl_sink *to, struct kl_err *err);
+/* Runs SUBSCRIBE TO over HTTP, which returns one row that describes the WebSocket subscription to send. Defined in
+ * show.c. */
 enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
-enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *err); /* in the query pool */
+/* Runs SHOW STATS FOR TABLE for the caller's partition. Called in the query pool. */
+enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *err);
 
 /* ---- writing (write.c) ---- */
-/* x: for a statement of its own, or inside a transaction. */
+/* Initializes x for the write statement b, which may run on its own or inside a transaction. */
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x);
-/* Runs the query inside the statement into x->given. */
+/* Runs the query inside a write statement, and stores its rows in x as the input of the write. */
 enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err);
-/* RETURNING's rows, or how many rows were changed. ws: where x has run, when that is committed; or NULL. */
+/* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the committed workspace in which
+ * x ran, or NULL. */
 enum kl_rc kl__write_answer(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err);
-/* Runs x inside a workspace, without the query inside it. In the query pool. */
+/* Applies the write x inside a workspace. Does not run the query inside the statement. Called in the query pool. */
 enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
-/* Starts INSERT, UPDATE or DELETE; ends in r->go_on. On the loop. */
+/* Starts an INSERT, UPDATE or DELETE, and calls r->resume when it has finished. Called on the event loop. */
 void kl__write_start(struct kl__run *r);
 
-/* ---- functions of sequences (sequences.c) ---- */
+/* ---- sequence functions (sequences.c) ---- */
+/* Evaluates one call of a sequence function, such as nextval(), for the run that contains s. May be called on any
+ * thread that evaluates the run's expressions. */
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
-/* After the last statement: commits r->counters, and ends the request. On the loop. */
+/* Commits the sequence counters in r->counters and ends the request. Called on the event loop after the last
+ * statement. */
 void kl__run_store_counters(struct kl__run *r);
 
-/* ---- a statement in pieces (pieces.c); on the loop ---- */
-/* Before the first piece: their transaction begins, unless one is open, and their answers are gathered. */
+/* ---- statements that are split into pieces (pieces.c); called on the event loop ---- */
+/* Starts collecting the results of the pieces, and begins a transaction for them unless one is open. Called before the
+ * first piece. */
 enum kl_rc kl__pieces_begin(struct kl__run *r);
-/* After the last: whether the open transaction is theirs, and still to be committed. */
+/* Returns true if the open transaction was begun for the pieces and must still be committed. Called after the last
+ * piece. */
 bool kl__pieces_must_commit(const struct kl__run *r);
-/* Gives their one answer, or takes them back. */
+/* Sends the combined result of the pieces if `done` is true. Otherwise rolls back the transaction that was begun for
+ * them, if any. */
 void kl__pieces_end(struct kl__run *r, bool done);
 
-/* ---- messages (topic.c) ---- */
-/* Starts CONSUME, ACK, NACK, PUBLISH or ALTER TOPIC .. SET GROUP; ends in r->go_on. On the loop. */
+/* ---- topic statements (topic.c) ---- */
+/* Starts CONSUME, ACK, NACK, PUBLISH or ALTER TOPIC .. SET GROUP, and calls r->resume when it has finished. Called on
+ * the event loop. */
 void kl__topic_start(struct kl__run *r);
-/* ACK and PUBLISH inside a transaction. On w: a writer, or that of the transaction's view. */
+/* Runs ACK or PUBLISH inside a transaction. w is a writer thread's writer or the private writer of the transaction's
+ * workspace. */
 enum kl_rc kl__topic_in_transaction(
     struct kl__run *r, const struct kl_plan *plan, struct kl__writer *w, struct kl_err *err);
 
-/* ---- beside the writers (beside.c) ---- */
-/* What a writer has no time for. It lives until kl__beside_end. */
+/* ---- optimistic execution (optimistic.c) ---- */
+/* State of a write that is too slow for the writer thread, and therefore runs optimistically in the query pool. It must
+ * stay valid until kl__optimistic_end is called. */
 struct kl__beside {
-    /* in: */
-    struct kl__txn_shard *shards; /* that the commit changes */
+    /* input fields */
+    struct kl__txn_shard *shards; /* shards that the commit changes */
     size_t n_shards;
-    /* In the query pool, where r->snap is the workspace's: does all the work. Perhaps several times. */
+    /* Performs the whole write in the workspace. Called in the query pool with r->snap set to the workspace's snapshot,
+     * and called again after each conflict. */
     enum kl_rc (*write)(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err);
-    /* On the writer, instead of kl__workspace_commit; or NULL */
+    /* Optional callback that is called on the writer thread instead of kl__workspace_commit. */
     enum kl_rc (*commit)(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
-    void (*done)(struct kl__run *r); /* on the loop; has to call kl__beside_end */
-    /* out: */
+    void (*done)(struct kl__run *r); /* Called on the event loop at the end. It must call kl__optimistic_end. */
+    /* output fields */
     enum kl_rc rc;
     struct kl_err err;
-    /* its own: */
+    /* private fields */
     struct kl__run *run;
     struct kl_charge charge;
     struct kl__txn_command command;
-    struct kl__workspace *ws; /* of the last attempt */
+    struct kl__workspace *ws; /* workspace of the latest attempt */
     struct kl__txn_hold *hold;
-    bool is_hurried;         /* the statement's deadline has been moved up to the end of the hold */
-    int64_t own_deadline_ns; /* then: the deadline that it had before */
+    bool is_hurried;         /* true if the statement's deadline was shortened to the time limit of the hold */
+    int64_t own_deadline_ns; /* the statement's deadline before it was shortened */
     unsigned conflicts;
 };
-void kl__beside_start(struct kl__run *r, struct kl__beside *b); /* on the loop */
-void kl__beside_ended(struct kl__run *r); /* in `done`: its rc and err are those of the request's statement */
-void kl__beside_end(struct kl__run *r);   /* twice is fine, and without a start */
+/* Starts the optimistic execution b, which ends with a call of b->done. Called on the event loop. */
+void kl__beside_start(struct kl__run *r, struct kl__beside *b);
+/* Copies the result code and error of the optimistic execution to the run. Called from the `done` callback. */
+void kl__beside_ended(struct kl__run *r);
+/* Releases the hold, workspace and memory charge of the optimistic execution. Does nothing if none is active. */
+void kl__beside_end(struct kl__run *r);
 
 /* ---- transactions (txn.c) ---- */
-/* The statements from BEGIN at r->i to its end, as one command; ends in r->go_on with r->i at the last of them. On the
- * loop. */
+/* Runs the transaction from the BEGIN at r->i to its COMMIT or ROLLBACK, and then calls r->resume with r->i at the last
+ * of its statements. Called on the event loop. */
 void kl__txn_start(struct kl__run *r);
-/* The same for all statements of a request that has no BEGIN. */
+/* Runs all statements of a request that has no BEGIN as one transaction, and then calls r->resume. */
 void kl__txn_start_whole(struct kl__run *r);
-/* The steps of one statement, from r->i on. */
+/* Runs the steps of the statement that starts at r->i as one transaction, and then calls r->resume. */
 void kl__txn_start_steps(struct kl__run *r);
 
 /* ---- transactions that outlive a request (txn_keep.c, txn_open.c) ---- */
-/* Before a statement runs: refuses a write in a read-only block, and opens r->open if the block needs it (block.c). */
+/* Prepares a statement to run in the caller's transaction block: rejects a write in a read-only block, and opens
+ * r->open if the statement needs it. Defined in block.c. */
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s);
 enum kl__row_locking { KL__LOCKS_NONE, KL__LOCKS_WAIT, KL__LOCKS_NOWAIT };
-enum kl__row_locking kl__row_locking(const struct kl__stmt *s); /* of SELECT .. FOR UPDATE, FOR SHARE */
-/* Takes the transaction that the request names, if any, into r->open. */
+/* Returns the locking mode that a SELECT requests with FOR UPDATE or FOR SHARE. */
+enum kl__row_locking kl__row_locking(const struct kl__stmt *s);
+/* Acquires the open transaction that the request names, if any, and stores it in r->open. */
 enum kl_rc kl__run_take_open(struct kl__run *r);
-/* The request ends: its transaction stays open, or is rolled back. Returns the request's code. */
+/* Detaches r->open at the end of the request. The transaction stays open if keep_transaction is set, and is rolled back
+ * otherwise. Returns the request's result code. */
 enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc);
-void kl__run_end_open(struct kl__run *r); /* r->open is over; what it has not committed is gone */
-/* BEGIN at r->i, for statements that follow one by one; ends in r->go_on. On the loop, as all of these. */
+void kl__run_end_open(struct kl__run *r); /* Ends the transaction r->open and discards its uncommitted changes. */
+/* Runs the BEGIN at r->i for a transaction whose statements run one by one, and then calls r->resume. Called on the
+ * event loop, like the four functions below. */
 void kl__open_start(struct kl__run *r);
-/* Whether the statement is part of r->open. Else it changes nothing and looks at no table's rows: it runs as always. */
+/* Returns true if the statement must run inside r->open. Other statements neither change anything nor read stored rows,
+ * so they run as they would outside a transaction. */
 bool kl__open_concerns(const struct kl__run *r, const struct kl__stmt *s);
-/* Statement r->i in r->open; ends in r->go_on. */
+/* Runs statement r->i inside r->open, and then calls r->resume. */
 void kl__open_run(struct kl__run *r);
-/* Commits r->open at its last statement, r->i; ends in r->go_on. */
+/* Commits r->open, whose last statement is r->i, and then calls r->resume. */
 void kl__open_commit(struct kl__run *r);
-/* Whether statement r->i changes definitions, and may do so in r->open. Then it does it in a step of its own. */
+/* Returns true if the statement is DDL that is allowed in r->open. Such a statement runs in a step of its own
+ * (kl__open_step). */
 bool kl__open_defines(const struct kl__run *r, const struct kl__stmt *s);
-/* In the query pool: runs `step` in r->open, at the newest state. An error takes back what it has done. */
+/* A unit of work that kl__open_step runs in the workspace of an open transaction. */
 typedef enum kl_rc kl__step_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err);
+/* Runs `step` inside r->open at the newest snapshot, and rolls back its changes if it fails. Called in the query
+ * pool. */
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err);
 
 #endif

@@ -1,14 +1,17 @@
-/* nextval(), setval(), currval(), lastval() and pg_get_serial_sequence(), on whichever thread evaluates them.
+/* Implements nextval(), setval(), currval(), lastval() and pg_get_serial_sequence(). They run on whichever thread
+ * evaluates the expression.
  *
- * A name means the counter of the caller's own partition. What they move is committed with the open transaction, if
- * there is one, and else before the request is answered. */
+ * A sequence name refers to the counter of the caller's own partition. Changed counters are committed with the open
+ * transaction if there is one, and otherwise before the response is sent. */
 #include "auth/agent.h"
 #include "engine/request/run.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
 
-/* ---- the functions ---- */
+/* ---- sequence functions ---- */
 
+/* Implements pg_get_serial_sequence(): appends the qualified name of the column's sequence to c->text, or nothing if
+ * the column has none. */
 static enum kl_rc name_sequence(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_sequence_call *c, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table(cat, ns, c->name);
@@ -27,7 +30,8 @@ static enum kl_rc name_sequence(
     return KL_OK;
 }
 
-/* ref NULL: of any sequence. */
+/* Returns in *ret the value that the session last obtained from a sequence, or from any sequence if `ref` is NULL.
+ * Fails if there is no such value. */
 static enum kl_rc find_last(
     const struct kl_last_ids *last, const struct kl__counter_ref *ref, int64_t *ret, struct kl_err *err) {
     for (const struct kl_last_id *id = last->of; id < last->of + KL_LEN(last->of) && id->table != 0; id++) {
@@ -42,7 +46,8 @@ static enum kl_rc find_last(
     return KL_E_EXEC;
 }
 
-/* A caller under policies may not move a counter: it could use up or repeat the ids of all users. */
+/* Checks that the session may change a table's sequence counters. A caller who is subject to policies may not, because
+ * that could exhaust or repeat the IDs of all users. */
 static enum kl_rc may_move(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
     if (kl_auth_is_guarded(s, t)) {
         return kl_fail(
@@ -51,6 +56,8 @@ static enum kl_rc may_move(const struct kl_session *s, const struct kl_table *t,
     return kl_auth_may_write(kl_auth_role_at(s, t), t, err);
 }
 
+/* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
+ * currval(). */
 static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
     struct kl_sequence_call *c, struct kl_err *err) {
     const struct kl_sequence *s = &ref->column->def.sequence;
@@ -81,6 +88,7 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
     return KL_OK;
 }
 
+/* Resolves the name in a call of a sequence function, and evaluates the call. */
 static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_sequence_call *c, struct kl_err *err) {
     struct kl_slice ns = kl_sql_namespace_of(cat, c->session, c->ns, c->name);
     struct kl_table *t;
@@ -108,12 +116,12 @@ enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_cal
     return rc;
 }
 
-/* ---- their commit ---- */
+/* ---- committing changed counters ---- */
 
 struct storing {
     struct kl__cmd cmd;
     struct kl__run *run;
-    size_t next; /* of run->counters: those before it are committed */
+    size_t next; /* index of the next entry of run->counters to commit */
 };
 
 static enum kl_rc store_next(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {

@@ -1,4 +1,4 @@
-/* Statements that answer with rows of their own: SUBSCRIBE TO over HTTP, SHOW STATS FOR TABLE. */
+/* Statements that return one row with fixed columns: SUBSCRIBE TO over HTTP, and SHOW STATS FOR TABLE. */
 #include "engine/archive/archive.h"
 #include "engine/request/run.h"
 #include "engine/scan/tiers.h"
@@ -14,7 +14,7 @@ static enum kl_rc send_one_row(const struct kl__run *r, const struct kl_val *val
     return KL_OK;
 }
 
-/* SUBSCRIBE TO over HTTP: what the client has to send over the WebSocket. */
+/* The result contains the subscription that the client must send over the WebSocket. */
 enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_bound_live *live = &s->bound.live;
     struct kl_buf json, sql = {0};
@@ -53,7 +53,7 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
     return rc;
 }
 
-/* What the caller's partition of a STREAM table holds. */
+/* Counts the rows and bytes in the caller's partition of a STREAM table. */
 static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct kl_slice user, uint64_t *ret_rows,
     uint64_t *ret_bytes, struct kl_err *err) {
     struct kl__stream_row *rows;
@@ -68,7 +68,7 @@ static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct k
     return KL_OK;
 }
 
-/* SHOW STATS FOR TABLE, of what is the caller's. In the query pool: it reads the whole partition. */
+/* Runs in the query pool, because it reads the caller's whole partition. */
 enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *err) {
     struct kl_slice user = r->ctx.session->user;
     uint64_t rows = 0, bytes = 0, segments = 0;

@@ -1,7 +1,7 @@
-/* The log of slow statements: one warning for each that took logging.slow_statement_ms or more, whether it succeeded or
- * not. It says how long, for whom, how many rows, which request, and the statement without its values: a literal may be
- * anybody's data or a secret, and the log is read by people who may see neither. On the loop, or where a transaction
- * runs. */
+/* The slow statement log. Each statement that takes at least logging.slow_statement_ms produces one warning, whether or
+ * not it succeeded. The warning shows the duration, user, row count, request ID and statement text. Literals are
+ * redacted, because they may be user data or secrets that readers of the log must not see. Runs on the event loop, or
+ * on the thread that runs a transaction. */
 #include "engine/request/run.h"
 
 #define TARGET "slow"
@@ -15,7 +15,7 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc) 
     int64_t took_ms = (kl_clock_mono_ns() - r->started_ns) / 1000000;
     if (took_ms >= limit_ms) {
         r->e->slow++;
-        /* Texts come from clients: one line, whatever they hold (kl_log escapes what would end it). */
+        /* The text comes from a client, but cannot span log lines because kl_log escapes line breaks. */
         const struct kl_session *session = s->session.user.len > 0 ? &s->session : &r->x->session;
         bool gave_up = r->gave_up != 0 && r->gave_up != KL__AT_ONCE;
         struct kl_buf text = {0};

@@ -1,11 +1,12 @@
-/* Streams below into/<namespace>.<table>/<column>/<key>: the commit that closes one writes its content into that row.
+/* Durable streams under into/<namespace>.<table>/<column>/<key>. The commit that closes such a stream writes its
+ * content to that row.
  *
- * The row is written by ordinary statements, so checks, policies, scopes, history and live queries apply. The close is
- * their transaction's rider. The content is read before, off the writer; the rider fails when the stream has moved on
- * since, or is closed already, so the row gets exactly the final content, once.
+ * The row is written by ordinary statements, so constraints, policies, scopes, history and live queries all apply. The
+ * stream is closed by their transaction's commit hook. The content is read beforehand, outside the writer thread. The
+ * hook fails if the stream has grown or been closed since, so the row receives the final content exactly once.
  *
- * UPDATE and INSERT are two attempts: INSERT .. ON CONFLICT would need values for the other NOT NULL columns of a row
- * that is there. */
+ * UPDATE and INSERT are separate attempts, because INSERT .. ON CONFLICT would need values for the other NOT NULL
+ * columns even if the row exists. */
 #include "engine/request/stream_row.h"
 
 #include "auth/agent.h"
@@ -13,7 +14,8 @@
 
 #define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_DECLINED, __VA_ARGS__))
 
-/* On the writer, behind the statement. */
+/* Closes the stream as the commit hook of the row's transaction, unless the row is missing or the stream has changed.
+ * Called on the writer thread after the statement. */
 static enum kl_rc close_stream(
     struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
     struct kl_durable_row *row = KL_CONTAINER_OF(rider, struct kl_durable_row, rider);
@@ -24,9 +26,10 @@ static enum kl_rc close_stream(
     return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream stays open") : rc;
 }
 
-/* ---- the target ---- */
+/* ---- resolving the target row ---- */
 
-/* The next part of a path, off the front of *rest. */
+/* Removes the text up to and including the separator `end` from the front of *rest, and returns it without the
+ * separator. */
 static struct kl_slice next_part(struct kl_slice *rest, char end) {
     const char *at = memchr(rest->ptr, end, rest->len);
     const struct kl_slice part = kl_slice(rest->ptr, at != NULL ? (size_t)(at - rest->ptr) : rest->len);
@@ -68,6 +71,8 @@ static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struc
     return ret->name != NULL;
 }
 
+/* Parses the stream's path, checks that it names a suitable table, column and primary key, and builds the UPDATE and
+ * INSERT statements. */
 static enum kl_rc find_target(
     const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *row) {
     struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
@@ -116,7 +121,7 @@ enum kl_rc kl_durable_row_find(
     return rc;
 }
 
-/* ---- the content ---- */
+/* ---- reading the content ---- */
 
 static enum kl_rc take_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_buf *content = ctx;
@@ -124,7 +129,8 @@ static enum kl_rc take_bytes(void *ctx, struct kl_slice bytes, struct kl_err *er
     return content->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
-/* A stream that is being created has nothing yet. */
+/* Reads the stream's stored content into `out` and appends the pending write. A stream that is being created has no
+ * stored content yet. */
 static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_durable_row *row, struct kl_buf *out) {
     struct kl_durable_write *x = row->write;
     struct kl_durable_stream s = {0};
@@ -138,7 +144,7 @@ static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_dur
     if (!kl_durable_is_json(s.content_type)) {
         kl_buf_slice(out, x->body);
     } else if (x->messages.len > 0) {
-        out->len--; /* its bracket */
+        out->len--; /* remove the closing bracket of the JSON array */
         kl__durable_join(out, x->messages, true, s.tail.appends == 0);
         kl_buf_putc(out, ']');
     }

@@ -1,28 +1,31 @@
-/* The row that a durable stream below into/ becomes when it is closed. */
+/* Writes the content of a durable stream under into/ to a table row when the stream is closed. */
 #ifndef KL_ENGINE_REQUEST_STREAM_ROW_H
 #define KL_ENGINE_REQUEST_STREAM_ROW_H
 
 #include "engine/durable/durable.h"
 #include "engine/request/request.h"
 
-/* The caller runs `update` as a transaction with `rider`, which carries out the write. The rider fails it with
- * KL_E_UNCHANGED when there is no such row, for which `insert` is next, or when the stream has changed meanwhile. */
+/* The statements that write a stream's content to its row. The caller runs `update` as a transaction with
+ * `commit_hook`, which applies the stream write. The hook fails with KL_E_UNCHANGED if the row does not exist, in which
+ * case the caller tries `insert`, or if the stream has changed in the meantime. */
 struct kl_durable_row {
     struct kl_exec_part update, insert;
     struct kl_exec_rider rider;
-    bool is_missing, is_stale; /* out: why the rider has failed */
-    /* its own */
+    bool is_missing, is_stale; /* output: the reason why the commit hook failed */
+    /* private fields */
     struct kl_durable_write *write;
-    struct kl_val params[2];       /* content, key */
-    struct kl_column column;       /* a copy of the name, type and declaration, in the arena */
-    struct kl_durable_stream read; /* as it was when its content was read */
+    struct kl_val params[2];       /* the stream's content and the row's primary key */
+    struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
+    struct kl_durable_stream read; /* state of the stream when its content was read */
 };
-/* Finds the table, column and key that the path names, and points x->column into *ret. KL_E_DECLINED: x->refusal. */
+/* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
+ * KL_E_DECLINED, with the reason stored in x, if the target is invalid. */
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
-/* Reads the content, with that of the write behind it. In the query pool. Errors as above. */
+/* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
+ * Called in the query pool. */
 enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
-/* Its transaction has committed: readers hear of it. */
+/* Wakes the stream's readers. Called after the row's transaction has committed. */
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
 
 #endif

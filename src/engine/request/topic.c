@@ -1,8 +1,9 @@
-/* CONSUME, ACK, NACK, PUBLISH and ALTER TOPIC .. SET GROUP or DROP GROUP. */
+/* Runs the topic statements CONSUME, ACK, NACK, PUBLISH, and ALTER TOPIC .. SET GROUP or DROP GROUP. */
 #include "engine/request/run.h"
 #include "engine/topics/topics.h"
 
-/* A statement needs the right to use its topic, and one with a group the right to consume in that. */
+/* Checks that the session may use the topic and, for CONSUME, ACK and NACK, that it may consume in the statement's
+ * group. */
 static enum kl_rc check_group(
     struct kl__run *r, const struct kl_plan *plan, struct kl_slice *ret_acts_for, struct kl_err *err) {
     bool named = plan->kind == KL_PLAN_CONSUME || plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_NACK;
@@ -12,9 +13,9 @@ static enum kl_rc check_group(
                  : KL_OK;
 }
 
-/* ---- CONSUME: in the query pool ---- */
+/* ---- CONSUME, which runs in the query pool ---- */
 
-/* Messages that one statement hands out to a group. In the request's arena. */
+/* The messages that one statement delivers to a consumer group. Allocated in the request's arena. */
 struct kl__lent {
     struct kl__lent *next;
     struct kl_slice ns, topic, group;
@@ -26,7 +27,7 @@ struct kl__lent {
 struct answer {
     struct kl__rows *rows;
     struct kl_slice topic;
-    struct kl__lent *lent; /* NULL: without a group */
+    struct kl__lent *lent; /* records the delivered messages; NULL if the statement has no group */
 };
 
 static enum kl_rc add_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
@@ -42,7 +43,8 @@ static enum kl_rc add_message(void *ctx, const struct kl_message *m, struct kl_e
     return a->rows->sink.row(&a->rows->sink, vals, err);
 }
 
-/* Who only looks, and does not wait, sees the newest messages. */
+/* Returns the position at which a CONSUME starts. By default, a statement without a group reads the most recent
+ * existing messages, because it does not wait for new ones. */
 static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
     switch (p->from) {
     case KL_FROM_EARLIEST:
@@ -56,6 +58,8 @@ static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
     }
 }
 
+/* Adds an empty list of delivered messages to the request, so that they can be released if the response does not reach
+ * the client. */
 static enum kl_rc begin_lending(
     struct kl__run *r, const struct kl_plan_topic *p, struct kl__lent **ret, struct kl_err *err) {
     struct kl_arena *arena = r->x->arena;
@@ -80,8 +84,8 @@ void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x) {
     for (const struct kl__lent *a = x->lent; a != NULL; a = a->next) {
         struct kl_topic *t;
         struct kl_err err;
-        if (a->n > 0 &&
-            kl__topic_find(l->engine->o.catalog, a->ns, a->topic, &t, &err) == KL_OK) { /* else everything is gone */
+        if (a->n > 0 && kl__topic_find(l->engine->o.catalog, a->ns, a->topic, &t, &err) == KL_OK) {
+            /* if the topic was dropped, there is nothing to release */
             kl_topic_return(l->engine->topics, t, a->group, a->consumer, a->places, a->n);
             kl_topic_unref(t);
         }
@@ -89,6 +93,7 @@ void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x) {
     x->lent = NULL;
 }
 
+/* Runs a CONSUME statement on topic t, and sends the messages to the request's sink as rows. */
 static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, struct kl_topic *t, struct kl_err *err) {
     struct kl_consume c = {.topic = t,
         .group = p->group,
@@ -122,16 +127,17 @@ static void consume_in_pool(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-/* ---- the others: a command on a writer ---- */
+/* ---- the other statements, which run as commands on a writer thread ---- */
 
 struct kl__topic_stmt {
     struct kl__topic_commit commit;
     struct kl__run *run;
-    struct kl_topic *topic; /* counted */
+    struct kl_topic *topic; /* holds a reference */
     struct kl_topic_op op, told;
 };
 
-/* A row for each partition that the statement is about and the group has begun in. */
+/* Sends the group's position as one row per partition. If there are several partitions, those in which the group has
+ * acknowledged nothing are omitted. */
 static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_op *op, uint32_t first,
     const struct kl_topic_position *at, uint32_t n, struct kl_err *err) {
     uint32_t n_rows = 0;
@@ -149,8 +155,9 @@ static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_
     return KL_OK;
 }
 
-/* Where the group stands. An acknowledgement that was for no message says so, unless all up to there are done: then the
- * same statement has come again, and gets the same answer. */
+/* Sends the result of ACK, which is the group's position. If the ACK matched no message, sends a notice instead, unless
+ * all messages up to the offset are already acknowledged. In that case the statement is a retry, and gets the same
+ * result as the first time. */
 static enum kl_rc answer_ack(struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
     bool all = op->partition == KL_TOPIC_ALL_PARTITIONS, is_open = false;
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
@@ -237,7 +244,7 @@ static enum kl_rc drop_group(struct kl__run *r, const struct kl_plan_topic *p, s
     return KL_OK;
 }
 
-/* NACK, and ALTER TOPIC .. SET GROUP or DROP GROUP. */
+/* Runs NACK, or ALTER TOPIC .. SET GROUP or DROP GROUP, in the query pool, and then resumes the request. */
 static void move_in_pool(struct kl__run *r) {
     const struct kl_plan *plan = r->stmts[r->i].bound.plan;
     struct kl_topic *t;
@@ -251,6 +258,7 @@ static void move_in_pool(struct kl__run *r) {
     kl__run_resume(r);
 }
 
+/* Posts an ACK or PUBLISH to a writer thread as a command. On success, `finish` is called after the commit. */
 static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     struct kl__topic_stmt *x = KL_ARENA_NEW(r->x->arena, struct kl__topic_stmt);
     if (x == NULL) {
@@ -268,6 +276,7 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     return rc;
 }
 
+/* Checks leadership and permissions for a topic statement, and posts it to the query pool or a writer thread. */
 static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     struct kl_slice acts_for;
     bool only_looks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
@@ -293,7 +302,8 @@ enum kl_rc kl__topic_in_transaction(
     KL_TRY(check_group(r, plan, &acts_for, err));
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
-    op.once = op.kind == KL_TOPIC_ACK; /* what a message leads to happens once */
+    /* Fail the commit if the message is already acknowledged, so that its effects happen only once. */
+    op.once = op.kind == KL_TOPIC_ACK;
     enum kl_rc rc = kl__topic_add(w, &op, err);
     kl_topic_unref(t);
     KL_TRY(rc);

@@ -1,25 +1,25 @@
-/* Transactions: BEGIN .. COMMIT or ROLLBACK inside one request.
+/* Transactions that run from BEGIN to COMMIT or ROLLBACK within one request.
  *
- * Whichever way a transaction takes, it is serialisable: it could have run alone at the moment of its commit.
- * Nothing of it is visible, told or acknowledged before that, and its results wait (answers.c), since it may have to
- * run again.
+ * A transaction is serializable in every stage: it could have run alone at the time of its commit. None of its effects
+ * is visible, published or acknowledged before then. Its results are buffered (results.c), because it may have to run
+ * again.
  *
- *   SHORT     key reads and few-row writes run one after the other on the writer that owns their shards, as one
- *             command against store + batch. Nobody else writes in between. Reads have KL__TXN_READ_NS there,
- *             expressions few steps: what takes longer, or needs archived rows, goes the long way
- *   BESIDE    statements run in the query pool, and the commit checks that nothing they read has changed (beside.c)
- *   READING   one without writes runs in the query pool at a snapshot
+ *   SHORT        Key lookups and small writes run in order on the writer that owns their shards, as one command over
+ *                the store and the pending batch, so no other write can intervene. Reads are limited to
+ *                KL__TXN_READ_NS and expressions to a few steps. A transaction that exceeds these limits or needs
+ *                archived rows moves to OPTIMISTIC.
+ *   OPTIMISTIC   The statements run in the query pool, and the commit validates the read set (optimistic.c).
+ *   READING      A transaction without writes runs in the query pool at one snapshot.
  *
- * So other users' writes never wait for a transaction's queries. Shards of several writers: its command runs on
- * writer 0 while the others stand still between two batches.
+ * Other users' writes therefore never wait for a transaction's long queries. If the shards belong to several writers,
+ * the command runs on writer 0 while the others are paused between batches.
  *
- *   BOUND ──> SHORT ─────────────> ENDED: results
- *     │         └ too long ┐         ^
- *     ├──────────────────> BESIDE ───┤
- *     └──> READING ──────────────────┘
+ *   BOUND ──> SHORT ─────────────────> ENDED: results are sent
+ *     │         └ too slow ┐             ^
+ *     ├──────────────────> OPTIMISTIC ───┤
+ *     └──> READING ──────────────────────┘
  *
- * A failing statement rolls everything back: the command's save points of all its shards. ROLLBACK does the same and
- * is no error. */
+ * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
@@ -43,7 +43,7 @@ static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 
 static void end_transaction(struct kl__run *r);
 
-/* The result of its COMMIT or ROLLBACK. */
+/* Sends the result message of an explicit transaction's COMMIT or ROLLBACK. */
 static void say_ended(const struct kl__txn *x, bool rolled_back) {
     if (!x->implicit) {
         kl__run_begin_statement(x->run, x->to);
@@ -51,7 +51,7 @@ static void say_ended(const struct kl__txn *x, bool rolled_back) {
     }
 }
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
 static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
     for (size_t i = x->from; i < x->to; i++) {
@@ -62,8 +62,9 @@ static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
     return false;
 }
 
-/* The transaction, or what it did in the pool; unless the request was done before. It has its answer then, which counts
- * when the commit under way has succeeded: that may be the one with the record. */
+/* Runs a short transaction, or commits the workspace of an optimistic one. If a duplicate of the request was executed
+ * before, the stored response is used instead. That response is valid only if the pending commit succeeds, because the
+ * record may be part of that commit. */
 static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct kl__cmd *cmd, struct kl_err *err) {
     struct kl__run *r = x->run;
     if (is_stale(x, w->cat)) {
@@ -105,7 +106,8 @@ static enum kl_rc commit_beside(struct kl__run *r, struct kl__writer *w, struct 
     return run_on_writer(r->txn, w, &r->beside->command.cmd, err);
 }
 
-/* Whether a statement writes where only somebody else may. */
+/* Returns true, and the shard in *ret_shard, if a statement writes to a partition that another transaction has
+ * closed. */
 static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     const struct kl__txn *x = KL_CONTAINER_OF(c, const struct kl__txn, command);
     const struct kl__run *r = x->run;
@@ -128,7 +130,8 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 static void run_reads(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     r->snap = kl_snapshot_take(r->e->o.store);
-    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog); /* after the snapshot: no row in it is newer */
+    /* The catalog is acquired after the snapshot, so that no row in the snapshot has a newer schema. */
+    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
     r->rc = is_stale(x, cat) ? KL_E_STALE_PLAN : kl__txn_run(x, NULL, kl_pool_thread_state(), r->err);
     kl_cat_release(cat);
     kl_snapshot_release(r->e->o.store, r->snap);
@@ -152,6 +155,8 @@ enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Runs one attempt of the transaction's statements in a workspace, and records the shards that its commit will
+ * change. */
 static enum kl_rc write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
     struct kl__txn *x = r->txn;
     x->ws = ws;
@@ -162,14 +167,15 @@ static enum kl_rc write_beside(struct kl__run *r, struct kl__workspace *ws, stru
     enum kl_rc rc = kl__txn_run(x, kl__workspace_enter(ws), q, err);
     kl__workspace_leave(ws);
     uint16_t shard;
-    for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) { /* the plan of an UNDO names none */
+    for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) {
+        /* the plan of an UNDO does not name the shards that it changes */
         kl__txn_add_shard(x, kl__shard(r->e, shard));
     }
     x->beside.n_shards = x->n_shards;
     return rc;
 }
 
-/* ---- from stage to stage ---- */
+/* ---- stage transitions ---- */
 
 static void beside_done(struct kl__run *r) {
     kl__beside_ended(r);
@@ -186,7 +192,8 @@ static void go_beside(struct kl__txn *x) {
     kl__beside_start(x->run, &x->beside);
 }
 
-/* On the loop. */
+/* Handles the result of the SHORT stage, and restarts the transaction optimistically if it was too slow. Called on the
+ * event loop. */
 static void short_done(struct kl_task *t) {
     struct kl__txn_command *c = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd);
     struct kl__txn *x = KL_CONTAINER_OF(c, struct kl__txn, command);
@@ -211,7 +218,8 @@ static enum kl_rc post_short(struct kl__txn *x) {
     return kl__txn_command_post(&x->command);
 }
 
-/* It has committed: whatever goes wrong from here on must not look as if it had not. */
+/* Sends the buffered results. The transaction has already ended, so the memory limit is lifted, and any other error
+ * states that the commit has succeeded. */
 static void send_results(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     struct kl_charge *charge = r->ctx.charge;
@@ -238,7 +246,8 @@ static void release_transaction(struct kl__run *r) {
     r->go_on(r);
 }
 
-/* With its code in r->rc; the next statement of the request follows. */
+/* Ends the transaction with the result in r->rc, sends its results if it succeeded, and continues with the request's
+ * next statement. */
 static void end_transaction(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     bool rolled_back = r->rc == KL_E_END;
@@ -247,7 +256,8 @@ static void end_transaction(struct kl__run *r) {
         kl__open_committed(r);
     }
     kl__running_leave(r->e->txns, &x->entry.running);
-    if (r->rc == KL_E_STALE_PLAN) { /* the statements inside bind again by themselves; nothing was sent yet */
+    if (r->rc == KL_E_STALE_PLAN) {
+        /* Nothing has been sent yet, so the transaction can restart. Its statements are rebound when it does. */
         r->i = x->implicit ? x->from : x->from - 1;
     } else if (r->rc != KL_OK && !rolled_back) {
         r->err->position = 0;
@@ -265,9 +275,9 @@ static void end_transaction(struct kl__run *r) {
     release_transaction(r);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a transaction ---- */
 
-/* Whether the writer could run it in a moment, as far as its plans tell. */
+/* Returns true if the plans suggest that the transaction is short enough to run on the writer thread. */
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
@@ -307,7 +317,8 @@ static void fail_without_memory(struct kl__run *r) {
     fail_here(r, kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory"));
 }
 
-/* at: the statement that stands for it while it runs. */
+/* Audits the statements, registers the transaction, and starts its first stage. `at` is the index of the statement that
+ * represents the transaction while it runs. */
 static void begin_transaction(struct kl__txn *x, size_t at) {
     struct kl__run *r = x->run;
     r->i = at;
@@ -330,7 +341,7 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
     }
 }
 
-/* Statements from..to as one, which has no BEGIN. */
+/* Starts the statements from `from` up to `to` as one transaction without a BEGIN. */
 static void start_implicit(struct kl__run *r, size_t from, size_t to) {
     struct kl__txn *x = kl__txn_new(r, from, to);
     if (x == NULL) {
@@ -350,7 +361,8 @@ static bool ends_transaction(const struct kl__stmt *s) {
     return s->is_bound && (s->bound.plan->kind == KL_PLAN_COMMIT || s->bound.plan->kind == KL_PLAN_ROLLBACK);
 }
 
-/* Savepoints, and definitions, which the statements after them need. One that is not bound yet waits for some. */
+/* Returns true if the statement requires its transaction to run statement by statement. That applies to savepoints, to
+ * DDL that later statements depend on, and to a statement that is not yet bound because it needs such DDL. */
 static bool runs_alone(const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
     return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_definition(s->bound.plan) ||
@@ -372,7 +384,7 @@ void kl__txn_start_whole(struct kl__run *r) {
 
 void kl__txn_start_steps(struct kl__run *r) { start_implicit(r, r->i, r->i + KL_MAX(r->stmts[r->i].n_steps, 1u)); }
 
-/* ---- the end of one that outlives its request ---- */
+/* ---- committing a transaction that outlives its request ---- */
 
 static void open_done(struct kl_task *t) {
     struct kl__txn_command *c = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd);
@@ -388,7 +400,7 @@ static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard)
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
 }
 
-/* At the newest snapshot. */
+/* Runs the workspace's deferred foreign key checks at the newest snapshot. */
 static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
     enum kl_rc rc = KL_E_STALE_PLAN;
     for (int i = 0; rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
@@ -400,7 +412,7 @@ static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
     return rc;
 }
 
-/* ON COMMIT DROP. */
+/* Drops the temporary tables that were created with ON COMMIT DROP. */
 static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl_catalog *own;
     struct kl_batch *batch;
@@ -414,7 +426,8 @@ static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, st
     return rc;
 }
 
-/* rc: of its preparation. */
+/* Posts the commit of an open transaction to a writer thread. rc is the result of preparing the workspace; if it is an
+ * error, the transaction ends with it instead. */
 static void post_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__txn *x = r->txn;
     x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
@@ -425,7 +438,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
         .run = run_short,
         .closed = open_is_closed};
     rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
-    if (rc != KL_OK) { /* else the writer has it */
+    if (rc != KL_OK) { /* on success, the writer thread owns the run */
         r->rc = rc;
         kl__run_to_loop(r, end_transaction);
     }

@@ -1,7 +1,8 @@
-/* What the files of transactions share: txn.c (where it runs), txn_allowed.c (what is inside), txn_run.c (its
- * statements), txn_open.c (those that outlive their request).
+/* Declarations shared by the files that run transactions: txn.c (where a transaction runs), txn_allowed.c (what it may
+ * contain), txn_run.c (its statements) and txn_open.c (transactions that outlive their request).
  *
- * All of it belongs to one request. What may outlive one is the workspace (txn/txn.h): changes, and what was read. */
+ * All state declared here belongs to one request. Only the workspace (txn/txn.h), which holds the changes and the read
+ * set, can outlive a request. */
 #ifndef KL_ENGINE_REQUEST_TXN_H
 #define KL_ENGINE_REQUEST_TXN_H
 
@@ -10,14 +11,14 @@
 #include "engine/jobs/running.h"
 #include "engine/txn/txn.h"
 
-#define KL__TXN_READ_NS 5000000 /* that its reads may take on a writer */
+#define KL__TXN_READ_NS 5000000 /* total time that a transaction's reads may take on a writer thread */
 
-/* Where it is; txn.c has the picture and the table of what may follow. */
+/* The stage of a transaction. txn.c has the state diagram and the table of allowed transitions. */
 enum kl__txn_stage {
-    KL__STAGE_BOUND,   /* loop: its statements are known */
-    KL__STAGE_SHORT,   /* writer: statements and commit, as one command */
-    KL__STAGE_READING, /* query pool: it writes nothing */
-    KL__STAGE_BESIDE,  /* query pool and writer: statements in a workspace, then its commit */
+    KL__STAGE_BOUND,   /* on the event loop; the statements are bound */
+    KL__STAGE_SHORT,   /* on a writer thread, which runs the statements and the commit as one command */
+    KL__STAGE_READING, /* in the query pool; the transaction only reads */
+    KL__STAGE_BESIDE,  /* the statements run in a workspace in the query pool, and a writer thread commits it */
     KL__STAGE_ENDED,
 };
 
@@ -25,44 +26,51 @@ struct kl__txn_table;
 struct kl__txn {
     struct kl__run *run;
     enum kl__txn_stage stage;
-    struct kl__txn_command command; /* SHORT */
-    struct kl__beside beside;       /* BESIDE */
-    struct kl__txn_entry entry;     /* in system.transactions while it runs */
-    struct kl__txn_table *tables;   /* that it names */
-    size_t from, to; /* statements inside: from <= i < to; `to` is COMMIT or ROLLBACK, or one past the last */
-    bool implicit;   /* without BEGIN and COMMIT: the request as a whole, or the steps of one statement */
+    struct kl__txn_command command; /* used in the SHORT stage */
+    struct kl__beside beside;       /* used in the OPTIMISTIC stage */
+    struct kl__txn_entry entry;     /* entry in system.transactions while the transaction runs */
+    struct kl__txn_table *tables;   /* tables that the statements use */
+    /* The transaction's statements have the indexes from <= i < to. `to` is the index of COMMIT or ROLLBACK, or one
+     * past the last statement. */
+    size_t from, to;
+    bool implicit; /* true if there is no BEGIN and COMMIT, as for a whole request or the steps of one statement */
     bool writes, rollback, read_only;
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;
-    struct kl__answers answers; /* of one that writes, until it has committed */
-    struct kl__workspace *ws;   /* BESIDE, or that of r->open: what it has done; else NULL */
-    int64_t unseen_seq;         /* while the steps of one statement run: what they write is at or above it */
-    int64_t change;             /* the id of its commit in history; 0: none */
-    uint64_t matched;           /* rows that its writes have changed, or found to be so already */
-    int64_t read_ns;            /* SHORT: that its reads have taken */
-    uint64_t insert_steps;      /* SHORT: that the expressions of its INSERT statements have taken */
+    struct kl__answers answers; /* results of a writing transaction, buffered until it has committed */
+    struct kl__workspace *ws;   /* workspace of the OPTIMISTIC stage or of r->open; otherwise NULL */
+    /* while the steps of one statement run, the rows that they write have a _seq at or above this value */
+    int64_t unseen_seq;
+    int64_t change;        /* ID of the commit in the history; 0 if there is none */
+    uint64_t matched;      /* number of rows that the writes changed or found to have the new values already */
+    int64_t read_ns;       /* time spent on reads in the SHORT stage */
+    uint64_t insert_steps; /* evaluation steps spent on the expressions of INSERT statements in the SHORT stage */
 };
-/* Binds the statements inside, and refuses what a transaction cannot have. run->i is the statement concerned. */
+/* Binds the transaction's statements and rejects those that are not allowed in it. On an error, run->i is the statement
+ * that failed. */
 enum kl_rc kl__txn_check(struct kl__txn *x);
+/* Adds a shard to the transaction's list of shards, unless it is already there. */
 void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);
-void kl__txn_add_record_shards(struct kl__txn *x); /* of a request with an Idempotency-Key */
-/* Runs all statements. w: the writer, or that of the workspace; NULL for reads only. KL_E_END: ROLLBACK. KL_E_COSTLY,
- * KL_E_ARCHIVED: not on this writer, where others wait. */
+void kl__txn_add_record_shards(struct kl__txn *x); /* Adds the shards that store the request's idempotency records. */
+/* Runs all statements of the transaction. w is a writer thread's writer, the workspace's private writer, or NULL for a
+ * read-only transaction. Returns KL_E_END for ROLLBACK, and KL_E_COSTLY or KL_E_ARCHIVED if the work would block the
+ * writer thread for too long. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err);
-/* Whether it changes definitions that a transaction can take back: what a migration contains. */
+/* Returns true for DDL that a transaction can roll back, which is the kind of DDL that migrations contain. */
 bool kl__is_definition(const struct kl_plan *p);
-bool kl__txn_keeps_rows(const struct kl_table *t); /* USER and SHARED tables, not NULL */
+bool kl__txn_keeps_rows(const struct kl_table *t); /* Returns true if t is a USER or SHARED table. Accepts NULL. */
 
-/* Statements from..to of the request; NULL: it has no memory left. */
+/* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
+ * request's memory is exhausted. */
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to);
-/* In x->ws: all that its statements name. */
+/* Opens in x->ws the partitions of all tables that the transaction's statements use. */
 enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err);
-/* COMMIT at r->i, of r->open. */
+/* Commits the workspace ws of r->open at statement r->i, and then calls r->resume. */
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id);
-/* It has ended, with r->rc (txn_open.c). */
+/* Ends r->open after its commit has finished with the result r->rc. Defined in txn_open.c. */
 void kl__open_committed(struct kl__run *r);
-/* All statements of a request, of which some change definitions, as one transaction; ends in r->go_on. */
+/* Opens one transaction for all statements of a request that contains DDL, and then calls r->resume. */
 void kl__open_start_whole(struct kl__run *r);
 
 #endif

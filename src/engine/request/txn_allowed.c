@@ -1,4 +1,5 @@
-/* What is inside a transaction: which statements, tables and shards. On the loop, before it begins. */
+/* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
+ * the transaction begins. */
 #include "engine/request/once.h"
 #include "engine/request/txn.h"
 
@@ -69,7 +70,7 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
     return KL_OK;
 }
 
-/* Tables that a plan reads or writes. */
+/* Checks the tables that a plan reads or writes, and adds them and their shards to the transaction. */
 static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
@@ -78,7 +79,7 @@ static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const 
     return kl__is_dml(p) && p->write->query != NULL ? add_tables(x, s, p->write->query, err) : KL_OK;
 }
 
-/* What a migration contains. The others cannot be taken back, or are nobody's but the server's. */
+/* These are the statements that migrations use. Other DDL cannot be rolled back, or concerns server administration. */
 bool kl__is_definition(const struct kl_plan *p) {
     switch (p->kind) {
     case KL_PLAN_CREATE_NAMESPACE:
@@ -107,8 +108,8 @@ bool kl__is_definition(const struct kl_plan *p) {
     }
 }
 
-/* An undo is a change of its own. Other writes in its commit would pass for a part of it, and escape the review of
- * what agents have changed. */
+/* Requires UNDO to be the only statement of its transaction. Other writes in the same commit would appear to be part of
+ * the undo, and would escape the review of changes made by agents. */
 static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
     const struct kl__run *r = x->run;
     if (!x->implicit || x->to - x->from > 1 || r->open != NULL) {
@@ -120,6 +121,7 @@ static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
     return r->e->follows ? kl__fail_not_leader(r->e, err) : KL_OK;
 }
 
+/* Checks that a statement is allowed in the transaction, and records its tables and whether it writes. */
 static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
     bool dml = kl__is_dml(p);
@@ -193,7 +195,7 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
         r->i++;
     }
     r->x->session.ns = ns;
-    if (rc == KL_E_COSTLY) { /* engine/exec.c starts the transaction again when the pool has bound its statements */
+    if (rc == KL_E_COSTLY) { /* engine/exec.c restarts the transaction after the query pool has bound its statements. */
         r->i = first;
         r->bind_until = x->to;
         return rc;

@@ -1,7 +1,8 @@
-/* An open transaction (txn/open.h) comes with a request, and stays behind it. */
+/* Attaches an open transaction (txn/open.h) to a request, and detaches it when the request ends. */
 #include "engine/request/once.h"
 #include "engine/txn/open.h"
 
+/* Rejects a request that forms a transaction of its own, and therefore cannot take part in an open transaction. */
 static enum kl_rc check_request(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
     const char *what = x->transaction                                      ? "\"transaction\": true"
@@ -16,7 +17,7 @@ static enum kl_rc check_request(const struct kl__run *r) {
 
 static bool is_word_char(char c) { return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z'); }
 
-/* Also where the word is a value, or ends a CASE: who asks wants to be sure. */
+/* The check is conservative: it also returns true if COMMIT or END appears in a literal or ends a CASE. */
 bool kl_engine_may_commit(struct kl_slice sql) {
     static const char *const words[] = {"commit", "end"};
     for (size_t at = 0, n; at < sql.len; at += n + 1) {
@@ -31,7 +32,9 @@ bool kl_engine_may_commit(struct kl_slice sql) {
     return false;
 }
 
-/* A transaction is in the memory of one server. Its COMMIT may have been done there, unless a key shows otherwise. */
+/* Chooses the error for a transaction that was not found. A transaction exists only in the memory of one node. If it
+ * began on another node, it is reported as lost, unless the request may be a COMMIT that already succeeded there and no
+ * Idempotency-Key rules that out. */
 static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
     bool may_be_done = false;
@@ -82,11 +85,12 @@ enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc) {
         }
         return rc;
     }
-    if (rc != KL_OK && rc != KL_E_DECLINED) { /* that one waits for a row, and is sent again */
+    if (rc != KL_OK && rc != KL_E_DECLINED) {
+        /* A declined statement is only waiting for a row lock, and will be sent again. */
         t->state = KL__OPEN_FAILED;
         t->entry.state = KL__TXN_FAILED;
     }
-    if (rc == KL_E_CONFLICT) { /* no savepoint helps: what it rests on is gone */
+    if (rc == KL_E_CONFLICT) { /* the read set has changed, so no savepoint can recover the transaction */
         kl__open_drop_changes(t);
     }
     r->open = NULL;

@@ -1,11 +1,12 @@
-/* Statements in a transaction that outlives its request (txn/open.h).
+/* Runs statements in a transaction that outlives its request (txn/open.h).
  *
- * Each runs in the query pool, at the newest snapshot with the transaction's own changes over it, and is answered at
- * once. So it cannot run again by itself when others have changed what it rests on: it has failed with KL_E_CONFLICT
- * then, at the next statement or at COMMIT, and the client begins anew. COMMIT goes the way of every transaction
- * (txn.c).
+ * Each statement runs in the query pool, at the newest snapshot with the transaction's own changes on top, and its
+ * result is sent immediately. The server therefore cannot retry the transaction if other commits change its read set.
+ * It fails with KL_E_CONFLICT at the next statement or at COMMIT, and the client must restart it. COMMIT follows the
+ * same path as for other transactions (txn.c).
  *
- * An error takes back its statement alone. Nothing else is taken then but ROLLBACK TO a savepoint, or the end. */
+ * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
+ * statement that ends it. */
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -30,16 +31,18 @@ void kl__open_start(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-/* The request has no BEGIN: its first statement is bound again, and runs inside. */
+/* The request has no BEGIN. KL_E_STALE_PLAN causes its first statement to be bound again and run inside the
+ * transaction. */
 void kl__open_start_whole(struct kl__run *r) {
     r->rc = kl__open_begin(r->e, r->x->session.actor, false, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
     kl__run_resume(r);
 }
 
-/* ---- a statement, in the query pool ---- */
+/* ---- running a statement in the query pool ---- */
 
-/* Definitions that others have changed are named in the error already. */
+/* Converts a stale plan or a conflict to KL_E_CONFLICT. Keeps an existing message, which names the definition that
+ * another transaction changed. */
 static enum kl_rc explain_lost(enum kl_rc rc, struct kl_err *err) {
     bool is_lost = rc == KL_E_STALE_PLAN || rc == KL_E_CONFLICT;
     return is_lost && err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", lost) : is_lost ? KL_E_CONFLICT : rc;
@@ -51,13 +54,15 @@ static enum kl_rc begin_statement(struct kl__open_txn *t, struct kl_err *err) {
     return explain_lost(kl__workspace_begin(t->ws, err), err);
 }
 
+/* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. If `locks` is
+ * true, also locks the rows that it changed. */
 static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
     KL_TRY(begin_statement(r->open, err));
     struct kl__savepoint before = kl__workspace_save(ws);
     r->snap = kl__workspace_snapshot(ws);
     r->writer = kl__workspace_enter(ws);
-    r->open->charge.refused = 0; /* of an earlier statement, which ROLLBACK TO has taken back */
+    r->open->charge.refused = 0; /* Forget any memory failure of an earlier statement, which ROLLBACK TO has undone. */
     enum kl_rc rc = step(r, ws, err);
     rc = kl__workspace_error(ws, rc, err);
     r->writer = NULL;
@@ -104,7 +109,7 @@ static void run_in_pool(struct kl__run *r) {
     kl__run_to_loop(r, statement_done);
 }
 
-/* ---- on the loop ---- */
+/* ---- on the event loop ---- */
 
 static void send_answers(struct kl__run *r) { r->rc = kl__answers_send(&r->txn->answers, r->txn->ws, r->err); }
 
@@ -113,11 +118,13 @@ static void release_answers(struct kl__run *r) {
     r->go_on(r);
 }
 
+/* Updates the transaction's statistics after a statement, sends its results if it succeeded, and resumes the
+ * request. */
 static void statement_done(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     struct kl__txn_entry *entry = &r->open->entry;
     entry->active_ns = kl_clock_mono_ns();
-    if (r->rc == KL_E_STALE_PLAN) { /* nothing was done: it is bound again */
+    if (r->rc == KL_E_STALE_PLAN) { /* the statement had no effect and will be bound again */
         r->i = x->from;
     } else if (r->rc != KL_OK) {
         r->err->position = 0;
@@ -131,7 +138,7 @@ static void statement_done(struct kl__run *r) {
     release_answers(r);
 }
 
-/* KL_OK: the pool has it. */
+/* Checks the statement and posts it to the query pool, which owns the run if the result is KL_OK. */
 static enum kl_rc start_in_pool(struct kl__run *r) {
     KL_TRY(kl__locks_begin(&r->open->locker, r->open->ws));
     size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
@@ -152,11 +159,11 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
     return kl__run_to_pool(r, run_in_pool);
 }
 
-/* ---- the end ---- */
+/* ---- ending the transaction ---- */
 
 void kl__open_committed(struct kl__run *r) {
     r->rc = explain_lost(r->rc, r->err);
-    if (r->rc == KL_E_OVERLOADED) { /* COMMIT alone cannot be tried again: the transaction is gone */
+    if (r->rc == KL_E_OVERLOADED) { /* The transaction has ended, so the client cannot retry only the COMMIT. */
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; begin it again");
     } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
         kl_err_prefix(r->err, "the transaction was not committed, begin it again");
@@ -184,7 +191,8 @@ void kl__open_commit(struct kl__run *r) {
         kl__txn_commit_open(r, t->ws, id);
         return;
     }
-    /* What it has read was unchanged at its last statement: it stands in the order of commits there. */
+    /* The transaction wrote nothing. Its read set was valid at its last statement, so it is serialized at that
+     * point. */
     kl__run_end_open(r);
     if (r->stmts[r->i].bound.plan->kind == KL_PLAN_COMMIT) {
         kl__run_message(r, 0, "Transaction committed (%s)", id);

@@ -1,21 +1,23 @@
-/* The statements of a transaction, one after the other: on a writer, or in the query pool in the transaction's
- * workspace, which notes what they read. */
+/* Runs the statements of a transaction in order, either on a writer thread or in the query pool, where the
+ * transaction's workspace records its read set. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 #include "engine/undo/undo.h"
 
-#define SHORT_STEPS ((uint64_t)4 << 20) /* of the INSERT statements of a transaction on a writer */
-#define MAX_BYTES ((size_t)100 << 20)   /* what one transaction may write */
+/* limit on the expression steps plus bytes written of a transaction's INSERT statements on a writer thread */
+#define SHORT_STEPS ((uint64_t)4 << 20)
+#define MAX_BYTES ((size_t)100 << 20) /* maximum number of bytes that one transaction may write */
 
-/* ---- what the commit will depend on ---- */
+/* ---- recording the read set ---- */
 
 static bool is_read_committed(const struct kl__txn *x) { return x->run->open != NULL && x->run->open->read_committed; }
 
 static bool reads_by_key(const struct kl_plan *p) { return p->access.pk != NULL && kl__txn_keeps_rows(p->table); }
 
-/* SELECT .. FOR UPDATE; key NULL: of a query that may find any row. Only who may change every row holds up others. */
+/* Takes the row lock for SELECT .. FOR UPDATE. `key` is NULL if the query may match any row. Only a caller who may
+ * change every row of the table takes locks, so that less privileged users cannot block others. */
 static enum kl_rc lock_read(struct kl__txn *x, const struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
     const struct kl_session *s = x->run->ctx.session;
     bool locks = is_read_committed(x) && kl__txn_keeps_rows(t) && !kl_auth_is_guarded(s, t) &&
@@ -35,7 +37,7 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Every row of the tables that a query reads. */
+/* Adds the caller's whole partition of every table that a query reads to the read set. */
 static void note_query(struct kl__txn *x, const struct kl_plan *p) {
     struct kl_slice user = x->run->ctx.session->user;
     struct kl_table *t;
@@ -55,8 +57,8 @@ static enum kl_rc note_read(struct kl__txn *x, const struct kl_bound *b, struct 
     return KL_OK;
 }
 
-/* Rows that a write names by key are compared one by one when it is applied. It depends on more where it looked for
- * rows, or left some as they were. */
+/* Adds what a write has read to the read set. The rows that it changes are validated individually at commit, but a
+ * write also depends on the rows that it searched or left unchanged. */
 static enum kl_rc note_write(
     struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = w->bound->plan;
@@ -73,7 +75,7 @@ static enum kl_rc note_write(
     return KL_OK;
 }
 
-/* ---- one statement ---- */
+/* ---- running one statement ---- */
 
 static enum kl_rc answer_write(struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
     if (kl__write_may_need_notice(write)) {
@@ -85,12 +87,13 @@ static enum kl_rc answer_write(struct kl__txn *x, struct kl__stmt *s, struct kl_
     if (s->step == NULL || s->step->name.len == 0) {
         return kl__write_answer(x->run, write, NULL, err);
     }
-    kl__rows_free(s->rows); /* for the next steps */
+    kl__rows_free(s->rows); /* keep the RETURNING rows for the later steps */
     s->rows = write->returning;
     write->returning = NULL;
     return KL_OK;
 }
 
+/* Runs an INSERT, UPDATE or DELETE through the writer w, records its read set, and sends its result. */
 static enum kl_rc run_write(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
@@ -105,7 +108,7 @@ static enum kl_rc run_write(
     }
     x->entry.writes += write.affected;
     x->matched += write.affected + write.unchanged;
-    if (rc == KL_E_CONFLICT) { /* nobody else writes here */
+    if (rc == KL_E_CONFLICT) { /* impossible, because no other transaction writes through this writer */
         rc = kl_fail(err, KL_E_INTERNAL, "a row changed inside its own transaction");
     }
     if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
@@ -136,6 +139,7 @@ static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl
     return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
 }
 
+/* Runs one statement of a transaction according to its plan kind. */
 static enum kl_rc run_statement(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     x->run->e->statements++;
@@ -161,7 +165,7 @@ static enum kl_rc run_statement(
     }
 }
 
-/* Each statement of a transaction may be a slow one; what is left of the time is COMMIT's. */
+/* Runs a statement and logs it if it was slow. The time after the last statement is attributed to COMMIT. */
 static enum kl_rc run_timed(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
@@ -173,8 +177,9 @@ static enum kl_rc run_timed(
     return rc;
 }
 
-/* On a writer, where others wait: KL_E_COSTLY when it looks at rows for too long. INSERT is limited by the bytes that
- * the transaction has written and by the steps of its expressions, instead of by time. */
+/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_COSTLY if it reads rows for too
+ * long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions, instead of
+ * by time. */
 static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
     int64_t *deadline_ns = &x->run->ctx.until.deadline_ns;
     int64_t begun = kl_clock_mono_ns(), until = *deadline_ns;
@@ -195,9 +200,10 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
     return rc == KL_E_TIMEOUT && (until == 0 || now < until) ? KL_E_COSTLY : rc;
 }
 
-/* ---- all of them ---- */
+/* ---- running all statements ---- */
 
-/* The steps of a statement read the state before its first one. */
+/* Makes all steps of a statement read the state from before its first step, and ends that mode at the next
+ * statement. */
 static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
     bool of_many = s->step != NULL;
     if (x->ws != NULL && (of_many ? s->place == 0 : x->unseen_seq > 0)) {
@@ -214,6 +220,8 @@ static size_t bytes_written(const struct kl__txn *x) {
     return x->ws != NULL ? kl__workspace_bytes(x->ws) : n;
 }
 
+/* Runs the transaction's statements in order, enforcing the size limit and checking deferred foreign keys. Returns
+ * KL_E_END if the transaction ends with ROLLBACK. */
 static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     size_t before = w != NULL ? bytes_written(x) : 0;
@@ -235,7 +243,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
-        /* UNDO must be able to write back whatever was committed. Its workspace limits its memory. */
+        /* UNDO is exempt, because it must be able to revert any commit. Its workspace still limits its memory. */
         if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
             return kl_fail(err, KL_E_TOO_LARGE, "Transaction '%s' exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
@@ -247,7 +255,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     return x->rollback ? KL_E_END : KL_OK;
 }
 
-/* Results of one that writes wait, and its time is limited. */
+/* A writing transaction buffers its results and is subject to execution.transaction_timeout_ms. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     if (w == NULL) {

@@ -1,15 +1,15 @@
-/* INSERT, UPDATE and DELETE from the request's side.
+/* The request's side of INSERT, UPDATE and DELETE.
  *
- *   loop ── writer (dml.c) ── loop: answer
- *             └ many rows, archived ones, an expression that takes long ┐
- *   loop ── a query inside ────────────────────────────────────────────> beside the writer (beside.c) ── loop: answer
+ *   loop ── writer (dml.c) ── loop: result
+ *             └ many rows, archived rows or a slow expression ┐
+ *   loop ── statement contains a query ─────────────────────> optimistic execution (optimistic.c) ── loop: result
  *
- * So a write with a query sees what PostgreSQL's READ COMMITTED sees, and never writes over a version that it has not
- * seen.
+ * A write that contains a query therefore sees what it would see in PostgreSQL's READ COMMITTED, and never overwrites a
+ * row version that it has not seen.
  *
- * Rows of STREAM tables are in the writer's own memory, so nobody else can write them: a query inside is asked in the
- * query pool, and the writer gets its rows. So are the subqueries of policies, when the writer cannot look them up at
- * once, and the slow filter of a DELETE. */
+ * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
+ * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
+ * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
 #include "engine/request/answers.h"
 #include "engine/request/migration.h"
 #include "sql/expr/node.h"
@@ -42,7 +42,8 @@ enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__wo
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, r->x->arena, &q, err));
     KL_TRY(kl__read(r, &q, &x->given->sink, w, err));
     const struct kl_plan *p = x->bound->plan;
-    if (p->kind == KL_PLAN_INSERT && x->given->n_cols != p->insert->n_targets) { /* * over files */
+    if (p->kind == KL_PLAN_INSERT && x->given->n_cols != p->insert->n_targets) {
+        /* with SELECT * over data files, the number of columns is known only now */
         kl_fail(err, KL_E_INVALID_SQL, "the query has %zu columns for %zu of table %s", x->given->n_cols,
             p->insert->n_targets, p->table->qualified.ptr);
         kl_err_hint(err, "name them: INSERT INTO %s (a, b) SELECT x, y FROM ..", p->table->qualified.ptr);
@@ -58,7 +59,8 @@ enum kl_rc kl__write_answer(
         return kl__answer_rows(x->returning, p, ws, r->x->sink, err);
     }
     const char *verb = p->kind == KL_PLAN_INSERT ? "Inserted" : p->kind == KL_PLAN_UPDATE ? "Updated" : "Deleted";
-    uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0); /* PostgreSQL counts matches */
+    /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
+    uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
         kl__run_message(r, 0,
             "%s 0 row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. Use "
@@ -70,7 +72,7 @@ enum kl_rc kl__write_answer(
     return KL_OK;
 }
 
-/* ---- the end ---- */
+/* ---- ending the statement ---- */
 
 static void end_write(struct kl__run *r) {
     kl__write_deinit(&r->write);
@@ -81,7 +83,7 @@ static void end_write(struct kl__run *r) {
 static void send_answer(struct kl__run *r) {
     struct kl_charge *charge = r->ctx.charge;
     if (charge != NULL) {
-        charge->forced = true; /* it is committed, and must not look as if it were not */
+        charge->forced = true; /* the write has committed, so the memory limit must not make it appear to have failed */
     }
     int64_t change = r->beside != NULL ? kl__workspace_change(r->beside->ws) : r->write.change;
     r->x->change = change != 0 ? change : r->x->change;
@@ -108,7 +110,7 @@ static void finish_write(struct kl__run *r) {
     }
 }
 
-/* ---- beside the writer ---- */
+/* ---- optimistic execution ---- */
 
 enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
     struct kl_slice user = x->ctx->session->user;
@@ -138,7 +140,7 @@ static void beside_done(struct kl__run *r) {
     end_write(r);
 }
 
-/* A commit changes one shard. */
+/* Optimistic execution state of a single write statement, whose commit changes exactly one shard. */
 struct beside {
     struct kl__beside beside;
     struct kl__txn_shard shard;
@@ -156,7 +158,7 @@ static void start_beside(struct kl__run *r) {
     kl__beside_start(r, &b->beside);
 }
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
 static bool is_closed(const struct kl__cmd *c) {
     const struct kl__write *x = KL_CONTAINER_OF(c, const struct kl__write, cmd);
@@ -165,7 +167,7 @@ static bool is_closed(const struct kl__cmd *c) {
     return kl__scope_is_closed(c->engine, &scope, t->id);
 }
 
-/* Returns true for a DELETE whose WHERE clause has not yet been evaluated into x->given. */
+/* Returns true for a DELETE whose WHERE clause has not yet been evaluated into a list of matching rows. */
 static bool has_pending_filter(const struct kl__write *x) {
     const struct kl_plan *p = x->bound->plan;
     return p->kind == KL_PLAN_DELETE && p->dml->filter != NULL && x->given == NULL;
@@ -191,8 +193,8 @@ static enum kl_rc send_matching_seqs(const struct kl_plan *p, struct kl_source *
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Evaluates the filter of a DELETE from a STREAM table, and stores the _seq of the matching rows in r->write.given.
- * Rows of a stream never change, so the writer need not evaluate it again. Runs in the query pool. */
+/* Evaluates the filter of a DELETE from a STREAM table, and stores the _seq of the matching rows as the write's input.
+ * Rows of a stream never change, so the writer need not evaluate the filter again. Runs in the query pool. */
 static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, struct kl_eval *ev) {
     const struct kl_plan *p = r->write.bound->plan;
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
@@ -249,6 +251,8 @@ static void prepare_stream_write(struct kl__run *r) {
     }
 }
 
+/* Handles the result of the writer command on the event loop. If the write was too slow for the writer thread, retries
+ * it with the slow work in the query pool. */
 static void write_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
@@ -283,7 +287,8 @@ static void write_done(struct kl_task *t) {
     end_write(r);
 }
 
-/* In the query pool. Once the command is posted the run belongs to the writer. */
+/* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
+ * owns the run. */
 static void ask_for_stream(struct kl__run *r) {
     enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
