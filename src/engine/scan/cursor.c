@@ -1,35 +1,36 @@
-/* Cursors over the entries of a key or index: see cursor.h.
+/* Cursors over the entries of a primary key or index; see cursor.h.
  *
- * In the store all cursors of an index share one iterator, and each copies a stretch of entries at a time.
+ * When reading the store, all cursors of an index share one iterator, and each refill copies a run of entries from it.
  *
- * Backward. RocksDB's memtable has no way back: each step searches from the top, and takes eight times as long as one
- * forward. So only the first stretches are read backward. Then the keys are taken for numbers, the distance that the
- * last stretch covered says where the next one should begin, and it is read forward from there. After a bad guess one
- * stretch is read backward again. */
+ * Backward iteration is slow, because RocksDB's memtable has no back pointers: each backward step searches from the top
+ * and takes eight times as long as a forward step. Therefore only the first refills iterate backward. Later refills
+ * treat keys as numbers, use the key distance that the previous refill covered to estimate where the next run starts,
+ * and read forward from there. After a bad estimate, one refill iterates backward again. */
 #include "engine/scan/cursor.h"
 
 #include "engine/scan/scan_internal.h"
 
 #include <stdlib.h>
 
-#define FIRST_STRETCH 2 /* a look-up finds its entry, and that there is no other */
+#define FIRST_STRETCH 2 /* enough for a point lookup to find its entry and detect the end of the range */
 #define STRETCH 256
 #define FIRST_IN_MEMORY 8
-#define STRETCH_IN_MEMORY 64 /* their rows are prefetched together */
-#define GUESS_FROM 32        /* entries of a stretch */
+#define STRETCH_IN_MEMORY 64 /* the rows of all entries in one refill are prefetched together */
+#define GUESS_FROM 32        /* minimum refill size from which the key distance of the next refill is estimated */
 #define SEQ_BYTES 8
 
 struct kl__entries {
     struct kl__partition partition;
     uint32_t index;
-    struct kl__cached_partition *cached; /* NULL: it is not */
-    struct kl__index_reader reader;      /* reader.index NULL: entries come from the store */
-    uint64_t cost;                       /* of those */
+    struct kl__cached_partition *cached; /* the cached partition, or NULL if it is not cached */
+    /* reader of the cached index; reader.index is NULL if entries come from the store */
+    struct kl__index_reader reader;
+    uint64_t cost; /* accumulated cost of store reads, reported to the cache on close */
     uint64_t max_deleted;
-    struct kl_iter *it;                  /* NULL: not needed so far */
-    const struct kl__cursor *positioned; /* the iterator is on the last entry that this one has read; or NULL */
+    struct kl_iter *it;                  /* store iterator shared by all cursors; NULL until first needed */
+    const struct kl__cursor *positioned; /* the cursor on whose last entry the iterator is positioned, or NULL */
     size_t prefix_len;
-    struct kl_key from, to; /* whole keys: the iterator's bounds */
+    struct kl_key from, to; /* the iterator's current bounds, as full store keys */
 };
 
 struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *scan, uint32_t index) {
@@ -63,14 +64,15 @@ void kl__entries_close(struct kl__entries *x) {
 
 bool kl__entries_in_memory(const struct kl__entries *x) { return x->reader.index != NULL; }
 
-/* ---- the store ---- */
+/* ---- reading from the store ---- */
 
 static void whole_key(const struct kl__entries *x, struct kl_slice columns, struct kl_key *ret) {
     const struct kl__partition *p = &x->partition;
     kl_key_pk(ret, &p->scope, x->index != 0 ? x->index : p->table->id, columns);
 }
 
-/* False: the range is empty. */
+/* Restricts the shared iterator to the range, creating the iterator if necessary. Returns false if the range is
+ * empty. */
 static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
     const struct kl__partition *p = &x->partition;
     x->positioned = NULL;
@@ -100,7 +102,7 @@ static bool is_below(struct kl_iter *it, struct kl_slice to) {
     return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), to) < 0;
 }
 
-/* Of an entry of the primary key, or a unique one; 0: it is none. */
+/* Returns the _seq stored in the value of a primary key or unique index entry, or 0 if the value holds none. */
 static int64_t seq_in_value(const struct kl__entries *x, struct kl_slice value) {
     int64_t seq;
     if (x->index == 0) {
@@ -113,7 +115,8 @@ static enum kl_rc fail_damaged(const struct kl__entries *x, struct kl_err *err) 
     return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", x->partition.table->qualified.ptr);
 }
 
-/* Appends the iterator's entry to the stretch. Its key is only a length until the stretch is whole. */
+/* Appends the iterator's current entry to the read-ahead buffer. Only the key's length is set here, because c->keys may
+ * be reallocated; set_key_pointers sets the pointers after the refill. */
 static enum kl_rc copy_entry(struct kl__cursor *c, struct kl_err *err) {
     const struct kl__entries *x = c->entries;
     struct kl_slice whole = kl_iter_key(x->it), value = kl_iter_value(x->it), key = kl_slice_from(whole, x->prefix_len);
@@ -143,6 +146,8 @@ static void point_at_keys(struct kl__cursor *c) {
     }
 }
 
+/* Reads up to c->readahead entries in ascending order. `in_place` means that the iterator is still on this cursor's
+ * last entry, so no seek is needed. */
 static enum kl_rc read_forward(struct kl__cursor *c, bool in_place, struct kl_err *err) {
     struct kl__entries *x = c->entries;
     if (!in_place) {
@@ -163,7 +168,8 @@ static enum kl_rc read_forward(struct kl__cursor *c, bool in_place, struct kl_er
     return kl_iter_status(x->it, err);
 }
 
-/* a - b, as fractions with a digit a byte, in `len` digits. False: it would be negative. */
+/* Computes a - b into `len` bytes, treating both keys as base-256 fractions. Returns false if the result is
+ * negative. */
 static bool subtract(struct kl_slice a, struct kl_slice b, size_t len, char *ret) {
     int borrow = 0;
     for (size_t i = len; i-- > 0;) {
@@ -183,6 +189,8 @@ static void double_span(struct kl_buf *span) {
     }
 }
 
+/* Reads up to c->readahead entries by iterating backward. If the refill is large enough, stores the key distance that
+ * it covered in c->span. */
 static enum kl_rc read_backward(struct kl__cursor *c, bool in_place, struct kl_err *err) {
     struct kl__entries *x = c->entries;
     if (in_place) {
@@ -207,7 +215,8 @@ static enum kl_rc read_backward(struct kl__cursor *c, bool in_place, struct kl_e
     return kl_iter_status(x->it, err);
 }
 
-/* The entries of c->span below the last stretch, still in the order of their keys; none after a bad guess. */
+/* Reads, in ascending order, the entries within the distance c->span below the previous refill. Leaves the buffer empty
+ * if that interval holds far more entries than expected. */
 static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
     struct kl__entries *x = c->entries;
     struct kl_key guess;
@@ -233,6 +242,8 @@ static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fills the read-ahead buffer from the store. A backward cursor uses its distance estimate if it has one, and iterates
+ * backward if that yields no entries. */
 static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
     bool in_place = c->entries->positioned == c && c->resume.len > 0;
     kl_buf_clear(&c->keys);
@@ -260,7 +271,7 @@ static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- either ---- */
+/* ---- operations on both cached and stored indexes ---- */
 
 enum kl_rc kl__entries_count(
     struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err) {

@@ -1,18 +1,18 @@
-/* Versions that are replaced or deleted while they are in a segment, or on their way into one.
+/* Delete markers for row versions that are replaced or deleted while they are in a segment or being flushed into one.
  *
- * A segment's file never changes. A commit that removes a version from its range puts a mark into the dead family, and
- * scans leave marked versions out. Everything here runs on the shard's writer, apart from looking for a mark at a
- * snapshot. */
+ * Segment files are immutable. A commit that removes a version in a segment's range writes a marker to the KL_CF_DEAD
+ * column family, and scans skip marked versions. Everything here runs on the shard's writer thread, except for looking
+ * up a marker in a snapshot. */
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
 
-/* A flush under way: rows of the partition up to `upto` are being written into a file. */
+/* A running flush, which is writing the partition's rows up to the _seq `upto` into a file. */
 struct kl__flushing {
     struct kl__flushing *next;
     uint32_t table;
     int64_t upto;
-    struct kl_slice user; /* behind the struct */
+    struct kl_slice user; /* owner of the partition; the bytes are allocated after this struct */
 };
 
 static struct kl__flushing *find_flushing(const struct kl__shard *s, uint32_t table, struct kl_slice user) {
@@ -33,7 +33,7 @@ static struct kl__flushing *new_flushing(uint32_t table, struct kl_slice user, i
 }
 
 int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice user) {
-    struct kl__flushing *f = find_flushing(s, table, user); /* left by a flush that failed to end */
+    struct kl__flushing *f = find_flushing(s, table, user); /* an earlier flush may have left its entry behind */
     if (f == NULL) {
         f = new_flushing(table, user, s->last_seq);
         f->next = s->flushing;

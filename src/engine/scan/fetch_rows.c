@@ -1,14 +1,15 @@
-/* The bytes of rows whose _seq is known.
+/* Fetches the bytes of rows by their _seq.
  *
- * A cached partition has them all. Otherwise a _seq says where its row is: at or below the partition's watermark in a
- * segment, above it in the hot store. Archived rows are not looked for among the hot ones: a seek there passes every
- * key that was deleted since they moved.
+ * A cached partition holds all rows. Otherwise the _seq determines the location: a row at or below the partition's
+ * watermark is in a segment, and any other row is in the hot store. Archived rows are never searched for in the hot
+ * store, because such a seek would have to skip every key that was deleted after the flush.
  *
- * Rows whose keys rise with _seq lie side by side, so an iterator that walks along finds the next one with a step; when
- * that fails too often rows are got one by one. Of archived rows the last segment and its block are kept at hand. */
+ * If index keys increase with _seq, consecutive rows are adjacent in the store, and an iterator reaches the next one
+ * with a single step. If that fails too often, the fetcher switches to point reads. For archived rows, it keeps the
+ * most recently used segment record and block. */
 #include "engine/scan/scan_internal.h"
 
-/* A walk ends when so many more steps failed than succeeded. */
+/* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
 #define WALK_PATIENCE 8
 #define RECORD_BYTES ((size_t)16 << 20)
 
@@ -48,7 +49,7 @@ void kl__fetch_close(struct kl__fetch *f) {
 
 /* ---- hot rows ---- */
 
-/* Tries the row beside the last one. */
+/* Moves the iterator by one row, and returns true if that row has the requested key. */
 static bool step_to(struct kl__fetch *f, struct kl_slice key) {
     if (!kl_iter_valid(f->rows)) {
         return false;
@@ -62,6 +63,8 @@ static bool step_to(struct kl__fetch *f, struct kl_slice key) {
     return false;
 }
 
+/* Reads a hot row through the iterator, trying a single step before a seek. Returns KL_E_NOT_FOUND if the row does not
+ * exist. */
 static enum kl_rc walk_to(struct kl__fetch *f, struct kl_slice key, struct kl_slice *ret, struct kl_err *err) {
     if (f->rows == NULL) {
         struct kl_key partition, from;
@@ -84,6 +87,7 @@ static enum kl_rc walk_to(struct kl__fetch *f, struct kl_slice key, struct kl_sl
     return KL_OK;
 }
 
+/* Reads a hot row through the write batch, through the iterator, or with a point read. */
 static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
     const struct kl__partition *p = &f->partition;
     struct kl_key k;
@@ -106,7 +110,7 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
 
 /* ---- archived rows ---- */
 
-/* Neighbours of the last archived row are at hand. */
+/* Returns true and sets *ret if the row is in the most recently used block. */
 static bool in_block(const struct kl__fetch *f, int64_t seq, struct kl_slice *ret) {
     int64_t found = 0;
     size_t i = f->block != NULL ? kl_block_find(f->block, seq) : 0;
@@ -116,6 +120,8 @@ static bool in_block(const struct kl__fetch *f, int64_t seq, struct kl_slice *re
     return found == seq;
 }
 
+/* Reads a row from the hot store or from its segment. Sets *ret to KL_SLICE_NONE if the segment cannot match the filter
+ * ranges. */
 static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
     f->cost++;
     if (seq > f->watermark) {
@@ -133,7 +139,7 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     if (seq < f->segment.first_seq || seq > f->segment.last_seq) {
         kl_arena_reset(&f->record);
         enum kl_rc rc = kl__segment_at(&f->partition, seq, &f->record, &f->segment, err);
-        if (rc != KL_OK) { /* it may hold the segment behind the gap, which nobody has looked at */
+        if (rc != KL_OK) { /* f->segment may now hold the segment after a gap, for which may_match was not computed */
             f->segment.last_seq = 0;
             return rc;
         }

@@ -1,13 +1,14 @@
-/* Copies of archived files that lie in other storages than `local`.
+/* Disk cache for archived files that are in storages other than `local`.
  *
- * A file is fetched whole, once however many want it, into a cache folder of the data directory that outlives restarts:
- * a read costs one round trip the first time and none later. A name in the folder is a hash of where the file lies,
- * then one of what is in it, so a stale one is never found; a download has a longer name until it is whole and right. A
- * power cut may still have damaged a copy: each is compared with its checksum once in the life of a process, and
- * fetched again.
+ * A file is downloaded in full, only once even if several threads request it, into a cache directory inside the data
+ * directory. The cache survives restarts, so only the first read costs a round trip. A cached file's name is a hash of
+ * its location followed by its checksum, so a stale copy is never found. A download has a longer, temporary name until
+ * it is complete and verified. Because a power failure can still corrupt a copy, each copy's checksum is verified once
+ * per process, and a corrupt copy is downloaded again.
  *
- * The folder holds at most storage.cache_bytes, and less where the disk would get too full for the hot store. What was
- * not used for the longest goes first, nothing that is in use. Any thread that may block. */
+ * The directory holds at most storage.cache_bytes, or less if the disk would become too full for the hot store. The
+ * least recently used files are evicted first, but never a file that is in use. Any thread that may block can call
+ * these functions. */
 #include "engine/scan/replicas.h"
 
 #include <dirent.h>
@@ -21,30 +22,30 @@
 #include <xxhash.h>
 
 #define NAME_BYTES (PLACE_LEN + 8 + 1)
-#define PLACE_LEN 16 /* of the name: of storage and path */
-#define TOUCH_S 60   /* a file's last use is noted no more often */
-#define LOOK_MS 50   /* while another thread fetches */
+#define PLACE_LEN 16 /* length of the part of a file name that is the hash of the storage id and path */
+#define TOUCH_S 60   /* minimum interval between updates of a file's last-use time */
+#define LOOK_MS 50   /* interval for checking the deadline while another thread downloads the file */
 #define KNOWN_MAX 100000
-#define DISK_FREE 10 /* a tenth of the disk stays free, as far as removing copies does that */
+#define DISK_FREE 10 /* evict files to keep one tenth of the disk free, as far as possible */
 
 struct copy {
-    struct copy *next; /* guarded by lock, as is all below */
+    struct copy *next; /* this and all following fields are protected by the cache's lock */
     char name[NAME_BYTES];
     unsigned users;
     bool fetching;
-    struct kl_err err; /* of the last fetch */
+    struct kl_err err; /* result of the last download */
 };
 struct kl__copies {
     pthread_mutex_t lock;
     pthread_cond_t fetched;
-    char *folder;        /* NULL: there is none */
-    struct copy *used;   /* guarded by lock */
-    uint64_t bytes;      /* in the folder, or on their way; guarded by lock */
-    bool counted;        /* bytes is known; guarded by lock */
-    struct kl_map known; /* names of files whose content is right; guarded by lock */
+    char *folder;        /* cache directory, or NULL if none is configured */
+    struct copy *used;   /* list of the files that are in use; protected by lock */
+    uint64_t bytes;      /* total size of the cached files and running downloads; protected by lock */
+    bool counted;        /* `bytes` has been initialized from the directory; protected by lock */
+    struct kl_map known; /* names of the files whose checksum has been verified; protected by lock */
 };
 
-/* ---- the folder ---- */
+/* ---- cache directory ---- */
 
 struct kl__copies *kl__copies_new(const struct kl_engine *e) {
     struct kl__copies *c = kl_xcalloc(1, sizeof(*c));
@@ -57,7 +58,7 @@ struct kl__copies *kl__copies_new(const struct kl_engine *e) {
     kl_map_init(&c->known);
     if (e->o.cache_dir != NULL) {
         c->folder = kl_xstrdup(e->o.cache_dir);
-        /* Downloads that a crash ended. */
+        /* Remove partial downloads that were left by a crash. */
         DIR *dir = opendir(c->folder);
         const struct dirent *en;
         while (dir != NULL && (en = readdir(dir)) != NULL) {
@@ -119,7 +120,8 @@ static size_t list_files(struct kl__copies *c, DIR *dir, struct file **ret, uint
     return n;
 }
 
-/* With the lock: removes the oldest until at most `most` bytes are left, or all that is left is in use. */
+/* Evicts the least recently used files until at most `max_bytes` remain or all remaining files are in use. The caller
+ * holds the lock. */
 static void shrink_cache(struct kl__copies *c, uint64_t most) {
     struct file *files = NULL;
     uint64_t bytes = 0;
@@ -128,7 +130,7 @@ static void shrink_cache(struct kl__copies *c, uint64_t most) {
         return;
     }
     size_t n = list_files(c, dir, &files, &bytes);
-    if (!c->counted) { /* nothing has been fetched yet */
+    if (!c->counted) { /* first call: no download has started yet */
         c->bytes = bytes;
         c->counted = true;
     }
@@ -144,7 +146,7 @@ static void shrink_cache(struct kl__copies *c, uint64_t most) {
     free(files);
 }
 
-/* With the lock, before a file of so many bytes comes. */
+/* Evicts files so that a new file of size `bytes` fits into the cache and on the disk. The caller holds the lock. */
 static void make_room(struct kl__copies *c, uint64_t bytes, uint64_t most) {
     struct statvfs fs;
     if (!c->counted) {
@@ -155,13 +157,14 @@ static void make_room(struct kl__copies *c, uint64_t bytes, uint64_t most) {
         most = KL_MIN(most, room > keep ? room - keep : 0);
     }
     if (c->bytes + bytes > most) {
-        shrink_cache(c, most > bytes ? (most - bytes) / 10 * 9
-                                     : 0); /* more than needed, or the next one would look through all again */
+        /* evict an extra 10%, so that the next download need not list the directory again */
+        shrink_cache(c, most > bytes ? (most - bytes) / 10 * 9 : 0);
     }
 }
 
-/* ---- fetching ---- */
+/* ---- downloading ---- */
 
+/* Downloads the segment's file under a temporary name, verifies its checksum, and renames it to `path`. */
 static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
     const char *path, struct kl_err *err) {
     const struct kl_until stop = {.cancelled = &e->stopping};
@@ -189,7 +192,7 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
     return rc;
 }
 
-/* With the lock. */
+/* Returns true if the file's checksum has been verified. The caller holds the lock. */
 static bool is_known(const struct kl__copies *c, const char *name) {
     return kl_map_get(&c->known, kl_slice_str(name)) != NULL;
 }
@@ -201,7 +204,8 @@ static void note_known(struct kl__copies *c, const char *name) {
     kl_map_put(&c->known, kl_slice_str(name), c);
 }
 
-/* Takes the lock for what it counts only. */
+/* Verifies the cached copy at `path`, and downloads the file if the copy is missing or corrupt. Takes the lock only for
+ * evicting files and updating the cache size. */
 static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
     const char *path, struct kl_err *err) {
     struct kl__copies *c = e->cold->copies;
@@ -226,7 +230,8 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
     return rc;
 }
 
-/* With the lock, which it gives up meanwhile. */
+/* Verifies or downloads the file, and wakes the threads that wait for it. The caller holds the lock, which is released
+ * during the I/O. */
 static enum kl_rc fetch_copy(
     struct kl_engine *e, struct copy *u, const struct kl_segment *s, const struct kl_until *until, const char *path) {
     struct kl__copies *c = e->cold->copies;
@@ -247,7 +252,8 @@ static enum kl_rc fetch_copy(
     return rc;
 }
 
-/* With the lock. KL_OK: the other thread is done. */
+/* Waits until another thread has finished fetching the file, or fails on timeout or cancellation. The caller holds the
+ * lock. */
 static enum kl_rc wait_for_other(
     struct kl__copies *c, const struct copy *u, const struct kl_until *until, struct kl_err *err) {
     while (u->fetching) {
@@ -267,7 +273,8 @@ static enum kl_rc wait_for_other(
     return KL_OK;
 }
 
-/* With the lock. Waiters get the downloader's error, except its own timeout or cancellation. */
+/* Ensures that a verified copy exists at `path`. The caller holds the lock. A waiting thread shares the downloading
+ * thread's error, unless that error is a timeout or cancellation, in which case it retries. */
 static enum kl_rc get_copy(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
     const struct kl_until *until, const char *path, struct kl_err *err) {
     struct kl__copies *c = e->cold->copies;
@@ -299,7 +306,7 @@ static void note_use(const char *path) {
     }
 }
 
-/* With the lock. */
+/* Releases a reference to a cached file, and frees its entry after the last one. The caller holds the lock. */
 static void leave_copy(struct kl__copies *c, struct copy *u) {
     if (--u->users == 0) {
         struct copy **at = &c->used;
@@ -311,7 +318,7 @@ static void leave_copy(struct kl__copies *c, struct copy *u) {
     }
 }
 
-/* ---- for readers ---- */
+/* ---- interface for readers ---- */
 
 static void name_place(const char *storage_id, const char *path, char ret[PLACE_LEN + 1]) {
     XXH64_hash_t hash = XXH3_64bits_withSeed(path, strlen(path), XXH3_64bits(storage_id, strlen(storage_id)));
@@ -379,7 +386,7 @@ void kl__segment_file_done(struct kl_engine *e, const char *path) {
     struct kl__copies *c = e->cold->copies;
     size_t folder = c->folder != NULL ? strlen(c->folder) : 0;
     if (folder == 0 || strncmp(path, c->folder, folder) != 0 || path[folder] != '/') {
-        return; /* of `local` */
+        return; /* files of the `local` storage are not cached */
     }
     pthread_mutex_lock(&c->lock);
     struct copy *u = find_copy(c, path + folder + 1);
@@ -392,7 +399,7 @@ enum kl_rc kl__segment_whole(struct kl_engine *e, const struct kl_segment *s, co
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     KL_TRY(kl__segment_file(e, s, until, path, err));
     if (strcmp(s->storage_id, "local") != 0) {
-        return KL_OK; /* as all copies */
+        return KL_OK; /* cached copies have already been verified */
     }
     struct kl__copies *c = e->cold->copies;
     char name[NAME_BYTES];

@@ -1,14 +1,14 @@
-/* What search indexes have found: rows by their _seq, of which some may be gone. */
+/* Reads the rows that a text or vector index has found. They are identified by _seq, and some may have been deleted. */
 #include "engine/scan/scan_internal.h"
 
 #include <stdlib.h>
 
-/* ---- one by one ---- */
+/* ---- single rows ---- */
 
 struct kl__finder {
     struct kl__row_source base;
     struct kl__fetch fetch;
-    struct kl__found found; /* as a source: what it reads */
+    struct kl__found found; /* the rows to return when the finder is used as a source */
     size_t i;
     bool backward;
     int16_t slots[];
@@ -46,7 +46,7 @@ enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struc
     return kl__row_source_take(&f->base, bytes, seq, false, row, err);
 }
 
-/* ---- all of them ---- */
+/* ---- sources over a list of rows ---- */
 
 static enum kl_rc found_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct kl__finder *f = KL_CONTAINER_OF(source, struct kl__finder, base.source);

@@ -1,11 +1,14 @@
-/* Files that no segment names. The commit that forgets a segment leaves a record of its file; the file goes when no
- * snapshot is left that may still read it. A file that is about to be written has such a record first, which the commit
- * that names it removes. So readers never miss a file, and a crash leaves none behind.
+/* Garbage collection of files that no segment references. The commit that removes a segment writes a garbage record for
+ * its file, and the file is deleted once no snapshot can read it. A new file also gets a garbage record before it is
+ * written, and the commit that references the file deletes that record. As a result, readers never find a file missing,
+ * and a crash leaves no orphaned files.
  *
- * In a cluster the leader does this for all (replicas.h): it waits for their snapshots too, and the record stays until
- * each has removed its replica. So a member that was away is told when it is back, however it caught up.
+ * In a cluster, the leader collects garbage for all nodes (replicas.h). It also waits for their snapshots, and keeps
+ * the record until every node has removed its replica. A node that was offline thus receives the removal when it
+ * returns, regardless of how it caught up.
  *
- * Key: KL_META_GARBAGE u8 | shard u16 be | hash of the value u64.  Value: version u8 (1) | storage id, 0 | path, 0. */
+ *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
+ *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "engine/scan/replicas.h"
 
 #include <time.h>
@@ -14,8 +17,8 @@
 #define TARGET "storage"
 #define KEY_BYTES 11
 #define POLL_MS 10
-#define REMOVE_MS 10000     /* for one file */
-#define REMOVED_MAX 1000000 /* files that are remembered to wait for a member */
+#define REMOVE_MS 10000     /* timeout for removing one file */
+#define REMOVED_MAX 1000000 /* maximum number of files tracked as waiting for an offline node */
 #define LIST_BYTES ((size_t)64 << 20)
 
 struct record {
@@ -46,9 +49,9 @@ void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *p
     kl_buf_deinit(&r.value);
 }
 
-/* ---- files of segments ---- */
+/* ---- segment files ---- */
 
-/* Whether a file lies in the folder of `beside`, not below it. */
+/* Returns true if `path` is in the same directory as the file `other`, and not in a subdirectory. */
 static bool same_folder(const char *path, const char *beside) {
     const char *name = strrchr(beside, '/');
     size_t folder = name != NULL ? (size_t)(name + 1 - beside) : 0;
@@ -59,7 +62,8 @@ bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_seg
     return strcmp(a->storage_id, b->storage_id) == 0 && same_folder(a->path, b->path);
 }
 
-/* Whether a segment that stays has its file beside this one's. One that cannot be read may. */
+/* Returns true if a remaining segment has its file in the same directory as the segment `of`. Also returns true if a
+ * segment record cannot be read. */
 static bool has_neighbour(
     struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g, const struct kl_segment *of) {
     struct kl_key prefix;
@@ -101,7 +105,7 @@ void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struc
     }
 }
 
-/* ---- removing ---- */
+/* ---- removing files ---- */
 
 struct file {
     struct file *next;
@@ -109,7 +113,7 @@ struct file {
     const char *storage_id, *path;
 };
 
-/* The texts borrow the value. False: it is damaged. */
+/* Parses a garbage record into strings that point into `value`. Returns false if the record is corrupt. */
 static bool read_value(struct kl_slice value, struct file *ret) {
     const char *end =
         value.len > 2 && value.ptr[value.len - 1] == '\0' ? memchr(value.ptr + 1, '\0', value.len - 2) : NULL;
@@ -138,13 +142,14 @@ enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ct
 
 struct sweep {
     struct kl_engine *engine;
-    const char *storage_id; /* NULL: all */
-    bool wait;              /* for a path that is claimed */
-    struct kl__peers peers; /* none for a server by itself */
-    bool left;              /* a record stays for a member */
+    const char *storage_id; /* storage to sweep, or NULL for all storages */
+    bool wait;              /* wait for a path that another thread has claimed, instead of skipping it */
+    struct kl__peers peers; /* the other nodes; empty outside a cluster */
+    bool left;              /* some record was kept because a node has not yet removed its replica */
 };
 
-/* A file that only waits for members that are away is not removed again and again. */
+/* Returns true if all present nodes have removed the file, so that it only waits for offline nodes. The sweep skips
+ * such files instead of removing them repeatedly. */
 static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
     struct kl__cold *c = s->engine->cold;
     if (s->peers.all_present) {
@@ -156,7 +161,7 @@ static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
     return noted != 0 && (s->peers.present & ~noted) == 0;
 }
 
-/* done: bits of the members that have removed it. False: one has not. */
+/* Records the bitmask `done` of the nodes that have removed the file. Returns true if all nodes have removed it. */
 static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
     struct kl__cold *c = s->engine->cold;
     bool all = s->peers.all_present && done == s->peers.present;
@@ -171,6 +176,7 @@ static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
     return all;
 }
 
+/* Builds, in the arena, the list of garbage files that this sweep should remove. */
 static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(s->engine->o.store, KL_META_GARBAGE, NULL);
     *ret = NULL;
@@ -187,7 +193,7 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
         struct file *f = KL_ARENA_NEW(arena, struct file);
         struct kl_slice key = kl_arena_dup(arena, kl_iter_key(it));
         if (f == NULL || key.ptr == NULL || !read_value(kl_arena_dup(arena, kl_iter_value(it)), f)) {
-            break; /* no more room: the rest another time */
+            break; /* the arena is full; a later sweep handles the remaining files */
         }
         f->key = key;
         f->next = *ret;
@@ -207,21 +213,23 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* With the path claimed: a file that was being written when the list was made may belong to a segment by now. */
+/* Removes a file on all nodes and then deletes its garbage record. The caller has claimed the path. The record is
+ * checked again first, because a file that was being written when the list was built may now belong to a segment. */
 static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     const struct kl_until until = {
         .deadline_ns = kl_clock_mono_ns() + REMOVE_MS * 1000000ll, .cancelled = &e->stopping};
     struct kl__open_storage *o;
     struct kl_pinned record;
-    /* Before the look at the record: the last commit may have named the file, and is not applied here yet. */
+    /* Check leadership before reading the record: on a follower, a commit that references the file may not have been
+     * applied yet. */
     KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
     enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, f->key, &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_pinned_release(&record);
-    if (kl_store_failed(e->o.store)) { /* nobody knows what its last commit has named */
+    if (kl_store_failed(e->o.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
         return kl_fail(err, KL_E_IO, "the store takes no writes");
     }
     KL_TRY(kl_fault_check("garbage.remove", err));
@@ -232,7 +240,8 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         kl__archive_drop_copy(e, f->storage_id, f->path);
     }
     rc = rc == KL_E_TIMEOUT ? KL_E_IO : rc;
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* no such storage any more: nothing can be done about its files */
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        /* KL_E_NOT_FOUND means that the storage was dropped, so its files cannot be removed */
         return rc;
     }
     if (rc == KL_OK && e->cluster != NULL &&
@@ -254,7 +263,8 @@ static enum kl_rc remove_file(struct sweep *s, const struct file *f, struct kl_e
     return rc;
 }
 
-/* A storage that fails once is left alone for this time; others go on. The first failure. */
+/* Removes the listed files and returns the first error. After a failure, the remaining files of that storage are
+ * skipped in this sweep. */
 static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (struct file *f = files; f != NULL; f = f->next) {
@@ -278,6 +288,8 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
     return rc;
 }
 
+/* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
+ * could read them, and removes them. */
 static enum kl_rc clear_garbage(
     struct kl_engine *e, const char *storage_id, int64_t patience_ms, bool wait, struct kl_err *err) {
     struct kl_arena arena;

@@ -1,11 +1,12 @@
-/* Opens the tables that subqueries of policies read. See guard.h. */
+/* Opens the tables that policy subqueries read; see policy_state.h. */
 #include "engine/scan/guard.h"
 
 #include "sql/exec/reads.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
-/* A lookup by primary key rests on that key alone, any other read on the whole table. */
+/* Adds a subquery's read to the transaction's read set: the key for a primary key lookup, and otherwise the whole
+ * table. */
 static enum kl_rc note_read(struct kl_guarding *g, struct kl_table *t, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl_val key[KL_PK_COLS_MAX];
@@ -14,6 +15,8 @@ static enum kl_rc note_read(struct kl_guarding *g, struct kl_table *t, const str
     return none ? KL_OK : g->writer->rests_on(g->writer, t, path->pk != NULL ? key : NULL, err);
 }
 
+/* Opens the table of a policy subquery, bypassing that table's own policies. Records the read if the transaction or the
+ * evaluation context tracks reads. */
 static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
     bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_guarding *g = KL_CONTAINER_OF(s, struct kl_guarding, subqueries);

@@ -1,5 +1,5 @@
-/* Row-level security while a statement runs: where the subqueries of its guards read, and the test of stored rows.
- * sql/plan/guard.h says what a guard is. */
+/* Runtime state for row-level security. It determines the snapshot that the subqueries of policy filters read, and
+ * provides the context for testing stored rows. Policy filters are described in sql/plan/policy_filter.h. */
 #ifndef KL_ENGINE_SCAN_GUARD_H
 #define KL_ENGINE_SCAN_GUARD_H
 
@@ -7,20 +7,22 @@
 #include "engine/shard/writer.h"
 #include "sql/exec/subquery.h"
 
-/* Of one execution of one plan. One thread. */
+/* Policy evaluation state for one execution of a plan. Not thread-safe. */
 struct kl_guarding {
     struct kl_subqueries subqueries;
     struct kl_engine *engine;
-    struct kl_eval ev; /* session, clock and steps of the statement */
-    /* The moment at which subqueries read: snap, batch, is_asked, view, here and until. All SHARED tables are in one
-     * shard, so one batch serves them all. */
+    struct kl_eval ev; /* evaluation context with the statement's session, clock and step counter */
+    /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, on_loop and until. All
+     * SHARED tables are in one shard, so one write batch serves all of them. */
     struct kl_scan moment;
-    struct kl__writer *writer; /* KL__PRIVATE: its commit rests on what subqueries read; else it may be NULL */
-    struct kl_arena arena;     /* of one test */
+    /* if this is a KL__PRIVATE writer, subquery reads are added to its read set; may be NULL otherwise */
+    struct kl__writer *writer;
+    struct kl_arena arena; /* scratch memory for testing one row */
 };
-/* ev: is copied, and gets the subqueries too, since an access path may ask them. The moment is `latest` until it is
- * set. Takes no memory before the first test. */
+/* Initializes the state with a copy of *ev. Also sets ev->subqueries, because an access path may evaluate policy
+ * subqueries. Subqueries read the latest committed state until the caller sets base_scan. Allocates no memory before
+ * the first row is tested. */
 void kl_guarding_init(struct kl_guarding *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev);
-void kl_guarding_deinit(struct kl_guarding *g); /* accepts one that is zero */
+void kl_guarding_deinit(struct kl_guarding *g); /* Frees the state's memory. Accepts a zeroed struct. */
 
 #endif

@@ -1,8 +1,9 @@
-/* The values of an access path, as ranges of encoded keys (path_entries.h).
+/* Converts the values of an access path into ranges of encoded keys (path_entries.h).
  *
- * A value is cast to its column's type for that. The cast never turns order around and leaves what is already of that
- * type alone, so "column >= value" implies "column >= cast value": ranges are never too small, and what they let in too
- * much the filter of the statement turns away. Ranges that overlap become one, so that no entry is read twice. */
+ * Each value is first cast to its column's type. The cast is monotonic and does not change values that already have
+ * that type, so "column >= value" implies "column >= cast value". A range may therefore be too wide but never too
+ * narrow, and the statement's filter rejects the extra rows. Overlapping ranges are merged, so that no entry is read
+ * twice. */
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/exec/join.h"
@@ -12,13 +13,15 @@
 #include <math.h>
 #include <stdlib.h>
 
-#define NULL_TAG 2          /* of kl_index_encode: above every value */
-#define TEXT_END_BYTES 2    /* that close an encoded text */
-#define EXACT_DOUBLE 0x1p53 /* from here on several integers equal one double */
+#define NULL_TAG 2          /* the byte with which kl_index_encode encodes NULL; it sorts after all values */
+#define TEXT_END_BYTES 2    /* length of the terminator of an encoded string */
+#define EXACT_DOUBLE 0x1p53 /* from this magnitude on, several integers convert to the same double */
 
-#define SKIP_FROM 256 /* entries: fewer rows are scanned */
-#define SKIP_FREE 16  /* values of a first column that are looked for in any case; in the store, no others */
-#define SKIP_MOST 256 /* in memory, as long as those that were passed have SKIP_ROWS entries each */
+#define SKIP_FROM 256 /* minimum number of index entries for a skip scan; smaller partitions are scanned */
+/* distinct values of the first column that a skip scan always tries; also the limit for an uncached index */
+#define SKIP_FREE 16
+/* limit on distinct values for a cached index, provided that they average SKIP_ROWS entries each */
+#define SKIP_MOST 256
 #define SKIP_ROWS 32
 
 struct builder {
@@ -26,9 +29,9 @@ struct builder {
     struct kl_eval *ev;
     struct kl_err *err;
     const struct kl_access_path *arm;
-    const struct kl_index *index;       /* of the arm; NULL: the primary key */
-    struct kl_buf key;                  /* the columns so far */
-    size_t ends[KL_INDEX_COLS_MAX + 1]; /* its length before each column */
+    const struct kl_index *index;       /* index of the current arm, or NULL for the primary key */
+    struct kl_buf key;                  /* encoding of the columns processed so far */
+    size_t ends[KL_INDEX_COLS_MAX + 1]; /* ends[i] is the length of `key` before column i */
 };
 
 static struct kl_type col_type(const struct builder *b, size_t col) {
@@ -38,14 +41,15 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
 
 /* ---- values ---- */
 
-/* KL_E_END: it is NULL. */
+/* Evaluates an expression into *ret. Returns KL_E_END if the result is NULL. */
 static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct kl_val *ret) {
     enum kl_rc rc = kl_expr_eval(e, b->ev, ret, b->err);
     KL_TRY(e->flags & KL_EXPR_SUBQUERY ? kl_guard_hide_cause(rc, b->x->scan->table, b->err) : rc);
     return ret->null ? KL_E_END : KL_OK;
 }
 
-/* *v in the type of the column. KL_E_NOT_FOUND: it is outside of that type. */
+/* Casts *v to the column's type, and sets *ret_same to whether the value was preserved exactly. Returns KL_E_NOT_FOUND
+ * if that type cannot represent the value. */
 static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bool *ret_same) {
     struct kl_type type = col_type(b, col);
     struct kl_val was = *v;
@@ -59,7 +63,8 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
     return KL_OK;
 }
 
-/* Puts the value in the place of column col. KL_E_NOT_FOUND: the key is longer than any entry. */
+/* Encodes the value as column `col` of b->key, replacing that column and all later ones. Returns KL_E_NOT_FOUND if the
+ * key becomes longer than any stored entry. */
 static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_val *v) {
     b->key.len = b->ends[col];
     enum kl_rc rc = b->index ? kl_index_encode(v, 1, &b->key, b->err) : kl_pk_encode(v, 1, &b->key, b->err);
@@ -71,7 +76,8 @@ static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_va
     return rc;
 }
 
-/* KL_E_END: no entry has that value. */
+/* Evaluates and encodes the value of an equality condition on column `col`. Returns KL_E_END if no entry can have that
+ * value. */
 static enum kl_rc encode_equal(struct builder *b, size_t col, const struct kl_expr *e) {
     struct kl_val v;
     bool same;
@@ -81,7 +87,7 @@ static enum kl_rc encode_equal(struct builder *b, size_t col, const struct kl_ex
     return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
 }
 
-/* Equalities eq[from] .. eq[to - 1] of the arm; eq[i] is about column i + shift. */
+/* Encodes the arm's equality conditions eq[from] to eq[to - 1], where eq[i] applies to column i + shift. */
 static enum kl_rc encode_equalities(struct builder *b, size_t from, size_t to, size_t shift) {
     for (size_t i = from; i < to; i++) {
         const struct kl_val null = kl_val_null(KL_T_NULL);
@@ -92,9 +98,10 @@ static enum kl_rc encode_equalities(struct builder *b, size_t from, size_t to, s
     return KL_OK;
 }
 
-/* ---- ends of a range ---- */
+/* ---- range bounds ---- */
 
-/* A copy of b->key or, with `above`, the first string above all that begin with it; ptr NULL when there is none. */
+/* Copies b->key into the arena. If `above` is set, returns instead the smallest key above all keys with that prefix.
+ * ret->ptr is NULL if the key is empty or has no such successor. */
 static enum kl_rc copy_key(struct builder *b, bool above, struct kl_slice *ret) {
     size_t len = b->key.len;
     while (above && len > 0 && (uint8_t)b->key.data[len - 1] == 0xff) {
@@ -112,10 +119,11 @@ static enum kl_rc copy_key(struct builder *b, bool above, struct kl_slice *ret) 
     return KL_OK;
 }
 
-/* A key, against the upper end of a range. */
+/* Returns true if the key is below the upper bound `to`. A bound with a NULL pointer is unlimited. */
 static bool is_below(struct kl_slice key, struct kl_slice to) { return to.ptr == NULL || kl_slice_cmp(key, to) < 0; }
 
-/* KL_E_END: nothing is left. */
+/* Raises the range's lower bound to b->key, or past that prefix if `above` is set. Returns KL_E_END if no key is above
+ * the prefix. */
 static enum kl_rc raise_from(struct builder *b, bool above, struct kl__key_range *r) {
     struct kl_slice from;
     KL_TRY(copy_key(b, above, &from));
@@ -130,7 +138,8 @@ static enum kl_rc lower_to(struct builder *b, bool above, struct kl__key_range *
     return KL_OK;
 }
 
-/* The texts that begin as the pattern does, up to its first special character. */
+/* Narrows the range to the strings that start with the literal prefix of a LIKE pattern. Returns KL_E_NOT_FOUND if that
+ * prefix is empty or too long. */
 static enum kl_rc apply_pattern(struct builder *b, size_t col, struct kl_val pattern, struct kl__key_range *r) {
     uint32_t len = 0;
     while (len < pattern.len && !strchr("%_\\", pattern.s[len])) {
@@ -143,7 +152,8 @@ static enum kl_rc apply_pattern(struct builder *b, size_t col, struct kl_val pat
     return lower_to(b, true, r);
 }
 
-/* KL_E_NOT_FOUND: the bound says nothing about the range. A value that was rounded is itself let in. */
+/* Narrows the range by one bound on column `col`. If the cast rounded the value, the bound is treated as inclusive.
+ * Returns KL_E_NOT_FOUND if the bound cannot narrow the range. */
 static enum kl_rc apply_bound(struct builder *b, size_t col, const struct kl_access_bound *x, struct kl__key_range *r) {
     struct kl_val v;
     bool same;
@@ -164,14 +174,15 @@ static void add_range(struct kl__path_entries *x, struct kl__path_range r) {
     }
 }
 
-/* The entries that begin with the n_cols columns in b->key, within the bounds of the next one. KL_E_END: none. */
+/* Adds the range of entries that start with the n_cols columns in b->key and satisfy the bounds on the next column.
+ * Returns KL_E_END if no entry can match. */
 static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds) {
     struct kl__path_range r = {
         .index = b->arm->index_id, .prefix = b->ends[KL_MIN(kl__order_column(b->x->path), n_cols)]};
     bool narrowed = n_cols > 0;
     b->key.len = b->ends[n_cols];
     KL_TRY(copy_key(b, false, &r.keys.from));
-    if (b->index && n_bounds > 0) { /* NULLs are last and match no bound */
+    if (b->index && n_bounds > 0) { /* exclude NULLs, which sort last and match no bound */
         kl_buf_u8(&b->key, NULL_TAG);
     }
     KL_TRY(copy_key(b, !b->index || n_bounds == 0, &r.keys.to));
@@ -187,16 +198,16 @@ static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds)
     return KL_OK;
 }
 
-/* ---- lists ---- */
+/* ---- IN lists ---- */
 
-/* The range of one value of the list, which is in b->key. */
+/* Adds the range for one value of the IN list. The value is already encoded in b->key. */
 static enum kl_rc add_value(struct builder *b) {
     const struct kl_access_path *p = b->arm;
     KL_TRY(encode_equalities(b, p->n_eq, p->n_eq + p->n_eq_after, 1));
     return add_bounded(b, p->n_eq + 1 + p->n_eq_after, p->n_bounds);
 }
 
-/* keys: of a set; NULL: the arm's own list. */
+/* Adds a range for each value in `keys`, or for each value in the arm's own IN list if `keys` is NULL. */
 static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *keys) {
     const struct kl_access_path *p = b->arm;
     for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
@@ -213,13 +224,15 @@ static enum kl_rc add_array(struct builder *b, struct kl_type type) {
     struct kl_val *vals = KL_ARENA_ARRAY(b->ev->arena, struct kl_val, set->n + 1);
     struct kl_range_values keys = {.in = vals};
     KL_TRY(vals ? KL_OK : kl__scan_no_memory(b->err));
-    for (size_t i = 0; i < set->n; i++) { /* an integer may be too large for the column */
+    for (size_t i = 0; i < set->n; i++) {
+        /* skip values that cannot be cast, such as integers too large for the column */
         keys.n_in += kl_val_cast(&set->vals[i], type, KL_CAST_EXPLICIT, b->ev->arena, &vals[keys.n_in], NULL) == KL_OK;
     }
     return add_listed(b, &keys);
 }
 
-/* A set of a policy that is too large to be kept narrows nothing: the guard looks each row up. */
+/* Adds a range for each value of an array or subquery. If a policy subquery's result is too large to materialize, it
+ * does not narrow the range, and the policy filter checks each row instead. */
 static enum kl_rc add_set(struct builder *b) {
     const struct kl_expr *e = b->arm->in_set;
     struct kl_type type = col_type(b, b->arm->n_eq);
@@ -247,7 +260,8 @@ static enum kl_rc add_set(struct builder *b) {
 
 /* ---- skip scans ---- */
 
-/* Bytes of the first column of a key (store/pk.c); more than it has if it is damaged. */
+/* Returns the encoded length of the key's first column (store/pk.c). For a corrupt key, the result can exceed the key's
+ * length. */
 static size_t first_column_len(const struct builder *b, struct kl_slice key) {
     static const uint8_t fixed[KL_REPR_FLOATS + 1] = {[KL_REPR_BOOL] = 1,
         [KL_REPR_INT16] = 2,
@@ -267,7 +281,8 @@ static size_t first_column_len(const struct builder *b, struct kl_slice key) {
     return at + (size > 0 ? size : TEXT_END_BYTES);
 }
 
-/* KL_E_DECLINED: n values were found below `upto`, and to look for more is likely to cost more than it spares. */
+/* Decides whether a skip scan should continue after finding n distinct values below `upto`. Returns KL_E_DECLINED if
+ * further seeks are likely to cost more than they save. */
 static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, size_t n, struct kl_slice upto) {
     uint64_t wanted = n == 0 ? SKIP_FROM : n * SKIP_ROWS, found;
     if (n % SKIP_FREE != 0) {
@@ -278,8 +293,8 @@ static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, si
     return kl_eval_pick(b->ev, 8, found == wanted) != 0 ? KL_OK : KL_E_DECLINED;
 }
 
-/* A range for each value that the first column has, which is found by a look-up above the one before it.
- * KL_E_DECLINED: they are too many. */
+/* Adds a range for each distinct value of the index's first column, finding each value with a seek past the previous
+ * one. Returns KL_E_DECLINED if there are too many values. */
 static enum kl_rc add_each_value(struct builder *b) {
     struct kl__entries *entries = b->x->open[0].entries;
     struct kl__cursor *cursor = &b->x->cursor;
@@ -300,7 +315,8 @@ static enum kl_rc add_each_value(struct builder *b) {
     return KL_OK;
 }
 
-/* Where it gives up, its range is the whole index, which nobody takes for a short way. */
+/* Adds the ranges of a skip scan. If skipping is not worthwhile, adds one unbounded range instead, which the cost
+ * comparison never chooses. */
 static enum kl_rc add_skipping(struct builder *b) {
     enum kl_rc rc = add_each_value(b);
     if (rc != KL_E_DECLINED) {
@@ -310,9 +326,10 @@ static enum kl_rc add_skipping(struct builder *b) {
     return add_bounded(b, 0, 0);
 }
 
-/* ---- all ranges ---- */
+/* ---- all ranges of a path ---- */
 
-/* KL_E_END: it has no further entry. */
+/* Adds the ranges of one OR arm, or of the whole path if it has no arms. Returns KL_E_END if the arm has no further
+ * entries. */
 static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     bool counts;
     b->arm = arm;
@@ -345,7 +362,8 @@ static void join_overlapping(struct kl__path_entries *x) {
     x->n_ranges = (size_t)(last - x->ranges) + 1;
 }
 
-/* Cuts each range where the NULLs of the order's first column begin, and puts these before all others. */
+/* Splits each range at the point where the first sort column becomes NULL, and moves the NULL parts before all other
+ * ranges. */
 static enum kl_rc move_nulls(struct builder *b) {
     struct kl__path_entries *x = b->x;
     size_t n = x->n_ranges;
@@ -364,7 +382,8 @@ static enum kl_rc move_nulls(struct builder *b) {
 
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_access_path *p = x->path;
-    char room[3 * KL_PK_MAX + 8]; /* the columns so far, and a text of zeros that is about to be refused */
+    /* fits the preceding columns plus an escaped string of zero bytes that is then rejected as too long */
+    char room[3 * KL_PK_MAX + 8];
     struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(room, sizeof(room))};
     x->n_ranges = 0;
     x->exact = p->exact;
@@ -381,7 +400,7 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 
 /* ---- predicate ranges ---- */
 
-/* One that does not fit into memory is left away: it only spares work. */
+/* A range that cannot be allocated or evaluated is omitted, because the ranges are only an optimization. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more) {
     for (size_t i = 0; i < path->n_filter_ranges && (t->type == KL_TABLE_SYSTEM || kl__cold_any(e, t->id)); i++) {

@@ -1,19 +1,20 @@
-/* Loads the partition cache (cache/cache.h).
+/* Loads partitions into the partition cache (cache/cache.h).
  *
- * Sources note what they have cost without the cache. Once that is a sixteenth of what reading the whole partition
- * would cost, it is loaded, with its archived rows, and then its key and indexes. This happens on a thread of its own:
- * no statement waits for it. */
+ * Row sources report the cost of their uncached reads. Once the total reaches one sixteenth of the cost of reading the
+ * whole partition, the partition is loaded, including its archived rows, followed by its primary key and indexes.
+ * Loading runs on a dedicated thread, so no statement waits for it. */
 #include "engine/cache/index_cache.h"
 #include "engine/scan/load_cache.h"
 
 #include <stdlib.h>
 
 #define LOAD_SHARE 16
-#define ROW_OVERHEAD_BYTES 32 /* of a cached row, beside its values */
-#define HOT_ROW_BYTES 64      /* a guess, for the number of rows in the store's files */
+#define ROW_OVERHEAD_BYTES 32 /* memory per cached row in addition to its values */
+#define HOT_ROW_BYTES 64      /* assumed size of a hot row, for estimating the row count from file sizes */
 #define RECORDS_BYTES ((size_t)16 << 20)
 
-/* Too little rather than too much: files are compressed, and what the store has in memory is left out. */
+/* Estimates the partition's row count and its size in memory. The estimate tends to be low, because files are
+ * compressed and the store's memtables are not counted. Returns false if the segment records cannot be read. */
 static bool guess_size(const struct kl__partition *p, uint64_t *ret_rows, uint64_t *ret_bytes) {
     struct kl_arena arena;
     struct kl_segment *list;
@@ -40,14 +41,16 @@ static enum kl_rc load_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     return !l->engine->stopping && kl__cache_load_row(l->partition, seq, bytes) ? KL_OK : KL_E_TOO_LARGE;
 }
 
-/* A failure is not told: the statements that meet its cause will. */
+/* Loads the partition's rows from a new snapshot, and then builds its primary key and indexes. Errors are not reported
+ * here, because statements that read the same data will encounter them. */
 static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     struct kl_engine *e = l->engine;
     struct kl__partition p = *of;
     struct kl_err err = {0};
     int64_t last_seq = 0;
     p.snap = kl_snapshot_take(e->o.store);
-    p.table = kl_catalog_table(e->o.catalog, l->table); /* after the snapshot: no row in it is newer */
+    /* read after taking the snapshot, so that no row has a newer schema */
+    p.table = kl_catalog_table(e->o.catalog, l->table);
     const struct kl__partition_at at = {.table = p.table, .scope = &p.scope, .snap = p.snap};
     bool ok = p.table != NULL && kl__last_seq_at(&p, &last_seq) && kl__each_row(e, &at, load_row, l, &err) == KL_OK;
     kl_snapshot_release(e->o.store, p.snap);
@@ -64,6 +67,7 @@ static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     kl_table_unref(p.table);
 }
 
+/* Loads the partition if its miss cost justifies that and the cache has space for it. */
 static void load_partition(struct kl__load *l, struct kl_table *t) {
     struct kl_engine *e = l->engine;
     const struct kl__partition p = {.engine = e, .table = t, .scope = kl_table_scope(t, l->user, e->user_shards)};
@@ -74,7 +78,9 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     l->partition = kl__cache_load_begin(e->partition_cache, l->table, l->user, bytes);
     if (l->partition != NULL) {
         load_rows(l, &p);
-    } else { /* asking for room costs little: it is done again soon. A load that fails waits twice as long each time */
+    } else {
+        /* Lack of space is cheap to detect, so reset the miss cost to retry soon. After a failed load, in contrast, the
+         * cost must double before the next attempt. */
         kl__partition_cache_forget_misses(e->partition_cache, l->table, l->user);
     }
 }

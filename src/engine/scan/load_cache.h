@@ -1,4 +1,5 @@
-/* What is to be loaded into the partition cache: use_cache.c asks for it, load_cache.c does it. */
+/* A request to load a partition or an index into the partition cache. use_cache.c posts it, and load_cache.c runs
+ * it. */
 #ifndef KL_ENGINE_SCAN_LOAD_CACHE_H
 #define KL_ENGINE_SCAN_LOAD_CACHE_H
 
@@ -8,19 +9,21 @@ struct kl__load {
     struct kl_task task;
     struct kl_engine *engine;
     uint32_t table;
-    bool is_index; /* of a partition that is there */
+    bool is_index; /* true to build an index for a partition that is already cached */
     uint32_t index;
     uint64_t missed;
     struct kl__cached_partition *partition;
-    struct kl_slice user; /* behind the struct */
+    struct kl_slice user; /* owner of the partition; the bytes are allocated after this struct */
 };
 
-/* Under which the cache adds up the misses. Tables and indexes draw their ids from the same low numbers. */
+/* Returns the id under which the cache accumulates the miss cost of a table's rows, an index or a primary key. Tables
+ * and indexes share one sequence of small ids, so the primary key uses the complement of the table id. */
 static inline uint32_t kl__missed_id(uint32_t table, bool is_index, uint32_t index) {
     return !is_index ? table : index != 0 ? index : ~table;
 }
 
-/* The highest _seq that the partition's shard has committed in p->snap. */
+/* Sets *ret to the highest _seq that the partition's shard had committed in p->snap. Returns false if the read
+ * fails. */
 bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret);
 
 #endif

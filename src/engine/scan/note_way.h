@@ -1,11 +1,12 @@
-/* Sources tell EXPLAIN ANALYZE by which way they have reached their rows. */
+/* Lets row sources record, for EXPLAIN ANALYZE, which access path they actually used. */
 #ifndef KL_ENGINE_SCAN_NOTE_WAY_H
 #define KL_ENGINE_SCAN_NOTE_WAY_H
 
 #include "engine/scan/scan.h"
 #include "sql/explain.h"
 
-/* Adds the figures of `more` to those of its way. Ways that find no room are shown as they were planned. */
+/* Adds the counters in `more` to the scan's statistics for the same planned and actual path. If the statistics list is
+ * full, the counters are dropped, and EXPLAIN shows the path as it was planned. */
 static inline void kl__note_way(const struct kl_scan *scan, const struct kl_way *more) {
     if (scan->scanned == NULL) {
         return;

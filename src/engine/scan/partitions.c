@@ -1,30 +1,31 @@
-/* Visiting the partitions of a table.
+/* Iterates over the partitions of a table.
  *
- * All rows of one user are one range of keys, so the rows of a table are one short range in each user's. The walk goes
- * from scope to scope by seeking: scope | table, then past the scope. */
+ * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
+ * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
 #include "engine/scan/tiers.h"
 
 #include <string.h>
 
-/* One scope: whether the table has a row there. */
+/* Seeks to the table's keys in one scope, and sets *ret to whether there are any. */
 static enum kl_rc seek_table(
     struct kl_iter *it, const struct kl_scope *scope, uint32_t table, bool *ret, struct kl_err *err) {
     struct kl_key part;
     kl_key_partition(&part, scope, table);
     kl_iter_seek(it, kl_key_view(&part));
     *ret = kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_key_view(&part));
-    return kl_iter_valid(it) ? KL_OK : kl_iter_status(it, err); /* the next move forgets it */
+    return kl_iter_valid(it) ? KL_OK : kl_iter_status(it, err); /* the next seek would clear the error */
 }
 
 struct walk {
     struct kl_engine *engine;
     enum kl_cf cf;
-    uint32_t id;              /* of a table, or in the index family of an index */
-    struct kl_snapshot *snap; /* NULL: latest */
+    uint32_t id;              /* table id, or index id in the index column family */
+    struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state */
     kl__visit_partition *visit;
     void *ctx;
 };
 
+/* Calls the visitor for each scope in the shard that has keys under walk->id. */
 static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_err *err) {
     char prefix[2] = {(char)(shard >> 8), (char)shard};
     struct kl_iter_options o = {.cf = walk->cf, .prefix = kl_slice(prefix, 2), .snap = walk->snap};
@@ -77,7 +78,7 @@ enum kl_rc kl__each_at(
     return walk_shards(&walk, err);
 }
 
-/* Passes on partitions that have no hot row. */
+/* Calls the original visitor only if the partition has no hot rows, because the first pass has visited the others. */
 static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct walk *hot = ctx;
     struct kl_key part;
@@ -87,8 +88,8 @@ static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct 
     return rc == KL_E_NOT_FOUND ? hot->visit(hot->ctx, scope, err) : rc;
 }
 
-/* Both walks are at one snapshot: between two moments the first hot row of a partition may come, or the last one go,
- * and neither walk would find it. */
+/* Both passes use the same snapshot. Otherwise a partition could gain its first hot row or lose its last one between
+ * them, and neither pass would visit it. */
 enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
     struct walk hot = {
@@ -105,7 +106,7 @@ enum kl_rc kl__each_partition(
     return rc;
 }
 
-/* ---- is there a row? ---- */
+/* ---- checking whether a table has rows ---- */
 
 struct any {
     struct kl_engine *engine;

@@ -1,7 +1,7 @@
-/* Counts and walks the ranges of an access path (path_entries.h).
+/* Counts and iterates over the key ranges of an access path (path_entries.h).
  *
- * Ranges are walked one after the other with one cursor. A merged path has a cursor for each, and a heap of their next
- * entries: the first 20 rows of 50 ranges take 70 entries. */
+ * Normally one cursor reads the ranges in sequence. A merged path has one cursor per range and a heap of their next
+ * entries, so that returning the first 20 rows of 50 ranges consumes only 70 entries. */
 #include "engine/scan/path_entries.h"
 #include "base/budget.h"
 #include "engine/scan/scan_internal.h"
@@ -9,15 +9,15 @@
 
 #include <stdlib.h>
 
-#define SAMPLE 32                      /* ranges */
-#define FREE_BYTES ((size_t)256 << 10) /* of a source, that nobody is charged for */
-#define CURSOR_BYTES 512               /* of one range in a merge */
+#define SAMPLE 32                      /* approximate number of ranges that are sampled for an estimate */
+#define FREE_BYTES ((size_t)256 << 10) /* memory that a source may use without being charged */
+#define CURSOR_BYTES 512               /* estimated memory per range in a merge */
 
-/* ---- order ---- */
+/* ---- sort order ---- */
 
 bool kl__comes_before(const struct kl_access_path *p, const struct kl__entry *a, const struct kl__entry *b) {
     int c = kl_slice_cmp(a->key, b->key);
-    if (p->nulls_moved && a->key.ptr[0] != b->key.ptr[0]) { /* one is NULL */
+    if (p->nulls_moved && a->key.ptr[0] != b->key.ptr[0]) { /* exactly one of the two values is NULL */
         c = -c;
     }
     c = c != 0 ? c : (a->seq > b->seq) - (a->seq < b->seq);
@@ -44,8 +44,8 @@ void kl__heap_make(struct kl__heap *h, const struct kl_access_path *p) {
 
 /* ---- opening ---- */
 
-/* Entries are removed after the index has gone from the catalog: an index that is still there once the moment is taken
- * is whole. */
+/* An index's entries are deleted only after the index is removed from the catalog. If the index is still in the catalog
+ * after the snapshot was taken, the snapshot therefore contains all of its entries. */
 enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t index) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     const struct kl_table *t = kl_cat_table_by_id(cat, table);
@@ -99,7 +99,7 @@ bool kl__path_entries_pay(struct kl__path_entries *x, size_t more) {
     }
     size_t refused = charge->refused;
     if (!kl_charge_add(charge, 2 * bytes - x->charged)) {
-        charge->refused = refused; /* the statement may do without */
+        charge->refused = refused; /* not an error yet, because the statement may have a fallback */
         return false;
     }
     kl_charge_sub(charge, bytes);
@@ -132,13 +132,14 @@ bool kl__path_entries_in_memory(const struct kl__path_entries *x) {
     return all;
 }
 
-/* A list may have thousands of values, each a seek that may find nothing. */
+/* Checks the event loop's limit and the deadline before range number n is read. An IN list can have thousands of
+ * values, each of which costs a seek even if it matches nothing. */
 static enum kl_rc check_ranges(const struct kl__path_entries *x, size_t n, struct kl_err *err) {
     KL_TRY(x->scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : KL_OK);
     return n % 256 == 255 && x->scan->until != NULL ? kl_until_check(x->scan->until, err) : KL_OK;
 }
 
-/* Each range that is counted stands for `stride` of them. */
+/* Counts the entries in one of every `stride` ranges and scales the result by `stride`, up to `max`. */
 static enum kl_rc count_ranges(
     struct kl__path_entries *x, size_t stride, uint64_t most, uint64_t *ret, struct kl_err *err) {
     *ret = 0;
@@ -159,7 +160,7 @@ enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t most, 
     return count_ranges(x, x->n_ranges / SAMPLE + 1, most, ret, err);
 }
 
-/* ---- walking ---- */
+/* ---- iteration ---- */
 
 static enum kl_rc read_entry(
     struct kl__cursor *c, const struct kl__path_range *r, struct kl__entry *ret, struct kl_err *err) {
@@ -170,6 +171,7 @@ static enum kl_rc read_entry(
     return KL_OK;
 }
 
+/* Opens a cursor for each range and builds the heap from their first entries. */
 static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) {
     if (x->merged_cap < x->n_ranges) {
         for (size_t i = 0; i < x->merged_cap; i++) {
@@ -194,6 +196,7 @@ static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) 
     return KL_OK;
 }
 
+/* Reads the next entry of the merged ranges into x->last. Returns KL_E_END after the last entry. */
 static enum kl_rc next_merged(struct kl__path_entries *x, struct kl_err *err) {
     if (!x->started) {
         x->started = true;

@@ -1,53 +1,57 @@
-/* The entries that lie on an access path, for the values of one execution. Shared by:
+/* Finds the index entries that an access path selects, given the parameter values of one execution. Used by:
  *
- *   key_ranges.c     turns the path's values into ranges of keys
- *   path_entries.c   counts and walks these: one after the other, or merged
- *   scan_index.c     fetches the rows, and decides by counting whether another way to them is cheaper
- *   scan_sorted.c    that other way, when the path has promised an order */
+ *   key_ranges.c     converts the path's values into key ranges
+ *   path_entries.c   counts and iterates over the ranges, either sequentially or merged
+ *   scan_index.c     fetches the rows, and counts entries to decide whether another access path is cheaper
+ *   scan_sorted.c    reads by that other path and sorts the rows, if the planned path guarantees an order */
 #ifndef KL_ENGINE_SCAN_PATH_ENTRIES_H
 #define KL_ENGINE_SCAN_PATH_ENTRIES_H
 
 #include "engine/scan/cursor.h"
 
-#define KL__HERE_ENTRIES 2048 /* that a loop reads for one path without delivering them */
+/* maximum number of entries that an event loop reads for one path without returning their rows */
+#define KL__HERE_ENTRIES 2048
 
 struct kl__path_range {
     struct kl__key_range keys;
-    uint32_t index; /* 0: the primary key */
-    size_t prefix;  /* bytes of the columns before kl__order_column: the same in all its entries */
+    uint32_t index; /* index id, or 0 for the primary key */
+    /* length in bytes of the columns before kl__order_column, which are equal for all entries in the range */
+    size_t prefix;
 };
-/* The first column of the key or index that has a part in the path's order. */
+/* Returns the position of the first key or index column that contributes to the path's sort order. */
 static inline size_t kl__order_column(const struct kl_access_path *p) {
     return p->nulls_moved ? p->nulls_col : p->n_merged;
 }
 
-/* ---- a heap of entries, in the order of a path ---- */
+/* ---- binary heap of entries, ordered by a path's sort order ---- */
 struct kl__ranked {
-    struct kl__entry entry; /* its key begins at kl__order_column */
+    struct kl__entry entry; /* the entry, with a key that starts at kl__order_column */
     size_t range;
 };
 struct kl__heap {
-    struct kl__ranked *list; /* list[0] comes first */
+    struct kl__ranked *list; /* heap array; list[0] is the first entry in sort order */
     size_t n, cap;
 };
+/* Returns true if entry `a` precedes entry `b` in the path's sort order. Ties are broken by _seq. */
 bool kl__comes_before(const struct kl_access_path *p, const struct kl__entry *a, const struct kl__entry *b);
+/* Rearranges h->list into a heap. */
 void kl__heap_make(struct kl__heap *h, const struct kl_access_path *p);
-/* After list[i] was replaced by an entry that comes later. */
+/* Restores the heap property after list[i] was replaced by an entry that sorts later. */
 void kl__heap_sift(struct kl__heap *h, const struct kl_access_path *p, size_t i);
 
-/* Zeroed at first, but for the first four fields. */
+/* Iterator over the entries of an access path. Set the first four fields and zero the rest before use. */
 struct kl__path_entries {
     struct kl_engine *engine;
-    const struct kl_scan *scan; /* has a moment */
+    const struct kl_scan *scan; /* the scan, which must have a snapshot or a write batch */
     const struct kl_access_path *path;
-    bool is_asked; /* whether its indexes are still there */
+    bool is_asked; /* true if the caller has already checked that the path's indexes still exist */
 
-    struct kl__path_range *ranges; /* by index, then in the order of the walk forward; none overlaps another */
+    struct kl__path_range *ranges; /* disjoint key ranges, sorted by index and then in forward iteration order */
     size_t n_ranges, ranges_cap;
-    bool exact;     /* path->exact holds for these values: none was rounded or out of range */
-    bool unbounded; /* a range has about every entry of its index */
-    bool unmerged;  /* the values of the list are too many to be known: entries do not come in the path's order */
-    size_t charged; /* bytes */
+    bool exact;     /* path->exact holds for these values, because none was rounded or out of range */
+    bool unbounded; /* some range covers nearly all entries of its index */
+    bool unmerged;  /* the IN list has too many values to merge, so entries are not returned in the path's order */
+    size_t charged; /* bytes charged to the user's memory budget */
 
     struct kl__open_index {
         uint32_t id;
@@ -55,43 +59,50 @@ struct kl__path_entries {
     } * open;
     size_t n_open, open_cap;
 
-    /* the walk */
+    /* iteration state */
     bool backward, started;
-    size_t at;                /* ranges that were begun */
-    struct kl__cursor cursor; /* of the last of them */
+    size_t at;                /* number of ranges started so far */
+    struct kl__cursor cursor; /* cursor over the current range */
     struct kl__cursor *merged;
     size_t merged_cap;
     struct kl__heap heap;
-    struct kl__entry last; /* that the walk gave, as in struct kl__ranked */
+    struct kl__entry last; /* most recently returned entry; its key starts at kl__order_column */
 };
 
-/* key_ranges.c. The keys are in ev->arena. The index of a skip scan has to be open. KL_E_STALE_PLAN: an index is
- * gone. */
+/* Computes x->ranges from the path's values (key_ranges.c). The keys are allocated in ev->arena. For a skip scan, the
+ * index must already be open. Returns KL_E_STALE_PLAN if an index has been dropped. */
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err);
 
-/* Works the ranges out, opens their indexes, and stands before the first entry. Any number of times. */
+/* Computes the key ranges, opens their indexes, and positions the iterator before the first entry. May be called
+ * repeatedly. */
 enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err);
-/* Charges the user for the ranges and `more` bytes, until deinit: a statement may have a hundred sources open. False:
- * that would leave less than as much again for the rest of the statement. */
+/* Charges the user's memory budget for the ranges plus `more` bytes until kl__path_entries_deinit, because one
+ * statement may have a hundred sources open. Returns false if the charge would not leave at least the same amount for
+ * the rest of the statement. */
 bool kl__path_entries_pay(struct kl__path_entries *x, size_t more);
+/* Closes the cursors and indexes, frees their memory, and refunds the memory charge. */
 void kl__path_entries_deinit(struct kl__path_entries *x);
+/* Returns true if at least one index is open and all open indexes are cached. */
 bool kl__path_entries_in_memory(const struct kl__path_entries *x);
-/* All of them, wherever the walk is; `most` if there are more. A row that is in two indexes counts twice. */
+/* Counts all entries of the path up to `max`, regardless of the iterator's position. A row that is found in two indexes
+ * counts twice. */
 enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err);
-/* The same, from a sample of the ranges if they are many. */
+/* Estimates the result of kl__path_entries_count, by counting only a sample of the ranges if there are many. */
 enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err);
-/* Into x->last, which stays until the next call. KL_E_END. */
+/* Reads the next entry into x->last, which is valid until the next call. Returns KL_E_END after the last entry. */
 enum kl_rc kl__path_entries_next(struct kl__path_entries *x, struct kl_err *err);
 
 /* ---- scan_sorted.c ---- */
 struct kl__sorting {
     enum kl_rc (*open)(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *by,
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
-    const struct kl_access_path *path; /* whose order and sieve count */
-    const struct kl_access_path *by;   /* where rows are read; NULL: the whole partition */
-    const struct kl__entry *after;     /* the last one that was walked; NULL: none was */
+    const struct kl_access_path *path; /* the planned path, which supplies the sort order and the residual filter */
+    const struct kl_access_path *by; /* the path by which rows are actually read, or NULL to scan the whole partition */
+    /* the last entry that the index scan has already returned, or NULL if there is none */
+    const struct kl__entry *after;
 };
-/* Fills the heap with the rows that pass the sieve and have not been walked. Their keys are in ev->arena. */
+/* Fills the heap with the entries of all rows that pass the residual filter and sort after options->after. Their keys
+ * are allocated in ev->arena. */
 enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl__sorting *how,
     struct kl_eval *ev, struct kl__heap *ret, struct kl_err *err);
 

@@ -1,9 +1,11 @@
-/* Files of storages in a cluster: see replicas.h. Both ends of the calls between members.
+/* Replicates storage files in a cluster; see replicas.h. This file implements both sides of these calls between nodes:
  *
- *   storage/<id>/<path>   as a file: the replica. As a question: 't', take it from me; 'r', remove yours
- *   readers/              question: index u64 | patience in ms u64, little-endian; answered when nobody reads before it
+ *   storage/<id>/<path>   fetching it returns the replica. Request 't': fetch the file from the sender.
+ *                         Request 'r': remove the local replica.
+ *   readers/              request: log index u64 | timeout in ms u64, little-endian. The node responds once it
+ *                         has no reader of a snapshot older than that index.
  *
- * A replica is fetched and removed with its path claimed, so a removal never overtakes a fetch. */
+ * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch. */
 #include "engine/scan/replicas.h"
 
 #include <stdio.h>
@@ -12,11 +14,11 @@
 
 #define NAME_BYTES (KL_PEER_NAME_MAX + 1)
 #define ID_BYTES 80
-#define MAJORITY_MS 5000 /* until a file that too few members take is given up */
+#define MAJORITY_MS 5000 /* timeout for replicating a file to a quorum */
 #define AGAIN_MS 200
-#define READERS_MIN_MS 1000 /* a follower applies an entry a little later than the leader */
+#define READERS_MIN_MS 1000 /* minimum wait, because a follower applies a log entry slightly later than the leader */
 #define READERS_MAX_MS 60000
-#define FORGOTTEN_MS 60000 /* of silence, after which a member's readers do not count */
+#define FORGOTTEN_MS 60000 /* the readers of a node that has been unresponsive for this long are ignored */
 
 static void name_file(const char *storage_id, const char *path, char ret[NAME_BYTES]) {
     snprintf(ret, NAME_BYTES, "storage/%s/%s", storage_id, path);
@@ -28,14 +30,16 @@ static bool has_replicas(const struct kl_engine *e, const struct kl__open_storag
 
 /* ---- fetching ---- */
 
-/* A folder whose disk is not mounted lacks nothing: whoever reads there is told what is wrong. */
+/* Returns true if the storage reports that the file does not exist. Returns false if the directory's disk is not
+ * mounted, so that the subsequent read reports the real error. */
 static bool is_missing(struct kl__open_storage *s, const char *path) {
     uint64_t bytes;
     struct kl_err ignored;
     return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, &ignored) == KL_E_NOT_FOUND;
 }
 
-/* f->bytes 0: size and checksum are not known. */
+/* Fetches the file from one node and moves it into the local storage. Verifies the size and checksum, unless f->bytes
+ * is 0, which means that they are unknown. */
 static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
     const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
     char name[NAME_BYTES];
@@ -52,6 +56,8 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
     return rc;
 }
 
+/* Tries to fetch the file from each other node in turn. Returns KL_E_NOT_FOUND only if every node reports that it lacks
+ * the file. */
 static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s, const struct kl__stored_file *f,
     const struct kl_until *until, struct kl_err *err) {
     struct kl__peers p;
@@ -76,7 +82,7 @@ static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s
     return rc;
 }
 
-/* node 0: from any. */
+/* Claims the path and fetches the file if it is still missing, either from `node` or, if that is 0, from any node. */
 static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
     const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
     while (!kl__archive_claim(e, f->storage_id, f->path, false)) {
@@ -119,9 +125,10 @@ enum kl_rc kl__replica_need(
     return rc;
 }
 
-/* ---- a new file ---- */
+/* ---- replicating a new file ---- */
 
-/* One member after the other, since one is enough among three. *has: bits of those that have it. */
+/* Requests that voting nodes fetch the file, and returns true once a quorum has it. *has is the bitmask of the nodes
+ * that have it. Nodes are contacted one at a time, because one is enough in a three-node cluster. */
 static bool offer_file(
     struct kl_engine *e, const char *name, const _Atomic bool *stop, uint64_t *has, struct kl_err *err) {
     struct kl__peers p;
@@ -160,7 +167,7 @@ enum kl_rc kl__replicas_make(
     return KL_OK;
 }
 
-/* ---- a file that goes ---- */
+/* ---- removing a file ---- */
 
 static enum kl_rc ask_readers(struct kl_engine *e, uint16_t node, uint64_t index, int64_t ms, struct kl_err *err) {
     char room[32];
@@ -170,7 +177,8 @@ static enum kl_rc ask_readers(struct kl_engine *e, uint16_t node, uint64_t index
     return kl__peer_ask(e, node, "readers/", kl_buf_view(&question), NULL, err);
 }
 
-/* A member that was cut off a moment ago may go on with its queries. */
+/* Returns true if the node may still be reading an old snapshot. A node that was disconnected only recently can
+ * continue to run its queries. */
 static bool may_read(const struct kl_engine *e, const struct kl__peer *m) {
     int64_t silent_ms = m->silent_ms >= 0 ? m->silent_ms : (kl_clock_mono_ns() - e->cold->started_ns) / 1000000;
     bool is_behind = m->reachable && !m->present && silent_ms < READERS_MIN_MS;
@@ -213,9 +221,9 @@ uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const cha
     return done;
 }
 
-/* ---- what others ask ---- */
+/* ---- request handlers ---- */
 
-/* rest: "<id>/<path>". blob/ checks the path. */
+/* Parses `rest` as "<id>/<path>" and opens that storage. The path is validated later, by blob/. */
 static enum kl_rc open_named(
     struct kl_engine *e, const char *rest, struct kl__open_storage **ret, const char **ret_path, struct kl_err *err) {
     const char *slash = strchr(rest, '/');
@@ -238,7 +246,8 @@ static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct 
     return rc;
 }
 
-/* The room that is left on a full disk is for the log. */
+/* Fetches a new file from the node `from`. Fails if the disk is full, because the remaining space is reserved for the
+ * log. */
 static enum kl_rc take_replica(
     struct kl_engine *e, uint16_t from, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
@@ -251,7 +260,8 @@ static enum kl_rc take_replica(
     return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
 }
 
-/* KL_E_EXEC tells the leader that this member is there, and has trouble with this storage alone. */
+/* Removes this node's replica and cached copy of a file. Fails with KL_E_EXEC, from which the leader concludes that the
+ * node is reachable and only this storage has a problem. */
 static enum kl_rc remove_replica(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const char *id = kl__archive_id(s);
@@ -262,6 +272,7 @@ static enum kl_rc remove_replica(
     return rc == KL_OK ? KL_OK : (err->rc = KL_E_EXEC);
 }
 
+/* Handles a "storage/" request by fetching or removing the named replica. */
 static enum kl_rc answer_file(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl__open_storage *s = NULL;
@@ -277,6 +288,8 @@ static enum kl_rc answer_file(
     return rc;
 }
 
+/* Handles a "readers/" request: waits until this node has applied the given log entry and released all older
+ * snapshots. */
 static enum kl_rc answer_readers(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -287,7 +300,8 @@ static enum kl_rc answer_readers(
     int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
     int64_t deadline_ns = kl__deadline_in(patience_ms);
     KL_TRY(r.failed ? kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read") : KL_OK);
-    if (!kl_cluster_falls_behind(e->cluster)) { /* with a full disk it begins no reads, and needs the room */
+    if (!kl_cluster_falls_behind(e->cluster)) {
+        /* a node with a full disk starts no new reads and needs the space, so it skips this wait */
         KL_TRY(kl__wait_stored(e, index, patience_ms, err));
     }
     for (uint64_t moment = kl_store_moment(e->o.store); kl_store_seen_from(e->o.store) < moment;) {

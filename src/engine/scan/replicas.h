@@ -1,21 +1,24 @@
-/* Files of storages in a cluster (ADR 045). A storage that is a folder is a folder at each member, so a file has a
- * replica at each. A folder that all mount is the same thing, with every replica there already.
+/* Replication of storage files in a cluster (ADR 045). A filesystem storage is a separate directory on each node, so
+ * each node holds a replica of every file. A directory that all nodes mount works the same way, except that every
+ * replica already exists.
  *
- *   written   the leader puts the file, and a majority has it before the commit that names it
- *   missing   a member fetches it from any other: when it is read, or in the background (engine/repair.c)
- *   removed   when no member reads it any more; its record (garbage.c) stays until each member has removed its own
+ *   write     the leader writes the file, and a quorum stores it before the commit that references it
+ *   missing   a node fetches the file from any other node, on read or in the background (engine/repair.c)
+ *   remove    once no node reads the file; its garbage record (garbage.c) remains until all nodes have removed it
  *
- * All of it blocks. Outside a cluster, and for the replicas of remote storages, there is nothing to do: KL_OK. */
+ * All functions may block. Outside a cluster, and for the replicas of remote storages, they do nothing and return
+ * KL_OK. */
 #ifndef KL_ENGINE_SCAN_REPLICAS_H
 #define KL_ENGINE_SCAN_REPLICAS_H
 
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
 
-void kl__replicas_serve(struct kl_engine *e); /* the other ends of the calls below; once */
+/* Registers the handlers for the requests that the functions below send. Call it once. */
+void kl__replicas_serve(struct kl_engine *e);
 
-/* A file that was just put into a storage gets to the disks of a majority. KL_E_OVERLOADED: too few took it.
- * KL_E_NOT_LEADER. stop may be NULL. */
+/* Replicates a newly written file to the disks of a quorum. Returns KL_E_OVERLOADED if too few nodes accepted it, and
+ * KL_E_NOT_LEADER if this node is not the leader. `stop` cancels the wait and may be NULL. */
 enum kl_rc kl__replicas_make(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err);
 
@@ -23,21 +26,23 @@ struct kl__stored_file {
     const char *storage_id, *path;
     uint64_t bytes, checksum;
 };
+/* Returns a description of the segment's file. The strings are borrowed from the segment. */
 static inline struct kl__stored_file kl__file_of_segment(const struct kl_segment *s) {
     return (struct kl__stored_file){s->storage_id, s->path, s->bytes, s->checksum};
 }
-/* Whether this server would have to fetch the file. */
+/* Returns true if this node would have to fetch the file from another node. */
 bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f);
-/* Before a file is read: fetches it if this server lacks it. KL_E_NOT_FOUND: so do all others. KL_E_OVERLOADED: those
- * that answer do. until may be NULL. */
+/* Fetches the file if this node lacks it; call this before reading the file. Returns KL_E_NOT_FOUND if no node has it,
+ * and KL_E_OVERLOADED if none of the responding nodes has it. `until` may be NULL. */
 enum kl_rc kl__replica_need(
     struct kl_engine *e, const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err);
 
-/* Waits until no other member reads a moment before the entry `index`. A member that is far behind, or has been silent
- * for a minute, does not count. KL_E_TIMEOUT. KL_E_CLUSTER_UNAVAILABLE: one has been silent for less. */
+/* Waits until no other node reads a snapshot older than the log entry `index`. Nodes that lag far behind or have not
+ * responded for a minute are ignored. Returns KL_E_TIMEOUT if a reader remains, and KL_E_CLUSTER_UNAVAILABLE if a node
+ * has been unresponsive for less than a minute. */
 enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err);
-/* The members that are present remove their replica, and the copy in their cache. Returns the bits of those
- * that did. One that does not answer is no longer present in *p. */
+/* Makes every node that is present in *p remove its replica and its cached copy of the file. Returns the bitmask of the
+ * nodes that did so. A node that does not respond is marked as absent in *p. */
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path);
 
 #endif

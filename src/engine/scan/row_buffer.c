@@ -1,4 +1,4 @@
-/* Rows in memory: chunks of rows in an arena with a limit. */
+/* An in-memory row buffer. Rows are stored in chunks that are allocated from an arena with a size limit. */
 #include "engine/scan/scan.h"
 
 #include <stdlib.h>
@@ -16,6 +16,7 @@ static enum kl_rc too_large(struct kl_err *err) {
         "the statement's rows do not fit into memory (%zu MiB); work on fewer at a time", KL__ROWS_MAX_BYTES >> 20);
 }
 
+/* Implements the sink's begin callback by copying the column descriptions into the arena. */
 static enum kl_rc rows_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__rows *r = KL_CONTAINER_OF(s, struct kl__rows, sink);
     r->cols = KL_ARENA_ARRAY(&r->arena, struct kl_sink_col, n + 1);

@@ -1,10 +1,10 @@
-/* What sources over row bytes share, and sources of rows that are already there. */
+/* Row decoding that all sources over stored rows share, and simple sources over values in memory. */
 #include "engine/scan/scan_internal.h"
 #include "types/row_batch.h"
 
 #include <stdlib.h>
 
-#define GUARD_STEPS 300 /* for each row, so that a scan over hidden ones looks at its deadline */
+#define GUARD_STEPS 300 /* steps charged per policy test, so that a scan over hidden rows still checks its deadline */
 
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row) {
@@ -38,7 +38,7 @@ enum kl_rc kl__scan_no_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
 }
 
-/* ---- rows of bytes ---- */
+/* ---- decoding stored rows ---- */
 
 enum kl_rc kl__row_source_fill(
     struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
@@ -60,7 +60,8 @@ bool kl__scan_needs_row(const struct kl_scan *scan) {
     return scan->guard != NULL;
 }
 
-/* KL_E_DECLINED: the row in s->view does not pass. A deleted row of which only the key is left passes nowhere. */
+/* Tests the row in s->view against the policy filter, and returns KL_E_DECLINED if it fails. A tombstone that contains
+ * only the key always fails. */
 static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
     struct kl_eval ev = s->guarding->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
@@ -117,7 +118,7 @@ enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, 
     return kl__row_source_fill(&s->source, 0, s->source.n_first, row, err);
 }
 
-/* ---- values ---- */
+/* ---- sources over arrays of values ---- */
 
 struct values_scan {
     struct kl_source source;

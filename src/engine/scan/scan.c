@@ -1,10 +1,10 @@
-/* Sources of rows: which one a path through a table needs.
+/* Chooses and opens the row source for an access path. The sources are implemented in:
  *
- *   scan_rows.c    a partition in _seq order
- *   scan_cold.c    archived rows, and both tiers together
+ *   scan_rows.c    the hot rows of a partition, in _seq order
+ *   scan_cold.c    archived rows, alone or combined with the hot rows
  *   scan_key.c     one row by primary key
  *   scan_index.c   ranges of the primary key or of indexes
- *   scan_ends.c    the first row of several such paths */
+ *   scan_ends.c    the first row of each of several paths, for MIN and MAX */
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
 
@@ -32,13 +32,15 @@ static enum kl_rc stream_next(struct kl_source *source, struct kl_val *row, stru
 
 static void stream_close(struct kl_source *source) { free(KL_CONTAINER_OF(source, struct stream_scan, base.source)); }
 
-/* There is no snapshot of a STREAM partition: rows may have come since the query began, and under a schema that its
- * plan does not know. */
+/* Returns true if the row was written with a newer schema version than the plan knows. This can happen because STREAM
+ * partitions have no snapshots, so rows may have been added since the query began. */
 static bool is_of_later_schema(const struct kl_table *t, const struct kl__stream_row *r) {
     struct kl_row_head head;
     return kl_row_head(r->bytes, r->seq, &head) == KL_OK && head.schema_version > t->version;
 }
 
+/* Opens a source over the rows that a STREAM partition currently holds, omitting trailing rows that have a newer
+ * schema. */
 static enum kl_rc open_stream_scan(
     struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
@@ -60,7 +62,7 @@ static enum kl_rc open_stream_scan(
     return KL_OK;
 }
 
-/* ---- which one ---- */
+/* ---- choosing the source ---- */
 
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     switch (scan->table->type) {
@@ -76,8 +78,8 @@ enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struc
     return kl_fail(err, KL_E_INTERNAL, "%s is no stored table", scan->table->qualified.ptr);
 }
 
-/* A bound on _seq. *ret stays as it is when the value is beyond every number; KL_E_END when it is
- * NULL, which nothing compares to. */
+/* Evaluates a bound on _seq into *ret. Leaves *ret unchanged if the value does not fit into a BIGINT. Returns KL_E_END
+ * if the value is NULL, which matches no row. */
 static enum kl_rc seq_bound(const struct kl_expr *expr, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
     struct kl_val v, seq;
     KL_TRY(kl_expr_eval(expr, ev, &v, err));
@@ -90,7 +92,8 @@ static enum kl_rc seq_bound(const struct kl_expr *expr, struct kl_eval *ev, int6
     return KL_OK;
 }
 
-/* Both bounds are let in: the filter decides about the rows on the edge. KL_E_END: no row. */
+/* Applies the path's _seq bounds and direction to the scan. Both bounds are treated as inclusive, and the statement's
+ * filter handles the boundary rows. Returns KL_E_END if no row can match. */
 static enum kl_rc bound_scan(
     const struct kl_access_path *path, struct kl_eval *ev, struct kl_scan *scan, struct kl_err *err) {
     int64_t from = 0, upto = INT64_MAX;
@@ -130,7 +133,8 @@ static enum kl_rc open_ends(struct kl_engine *e, const struct kl_scan *scan, con
     return KL_OK;
 }
 
-/* A step finds its first row in memory too, like all that follow. */
+/* Opens a primary key lookup for a join step through the rescan callback, so that the first lookup uses the cached
+ * partition like all later ones. */
 static enum kl_rc open_cached_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_source *point;
@@ -194,7 +198,8 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
 enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, int64_t **ret, size_t *ret_n) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    const struct kl__read_view view = {.snap = scan->snap}; /* with a view it is asked whether the index is there */
+    /* a view makes the source check that the index still exists */
+    const struct kl__read_view view = {.snap = scan->snap};
     const struct kl_scan entries = {.table = scan->table,
         .user = scan->user,
         .snap = scan->snap,

@@ -1,191 +1,218 @@
-/* Reading rows, wherever they are: in memory, in the hot store, in files of storages. */
+/* Row sources that read a table's rows from memory, from the hot store, or from archived files. */
 #ifndef KL_ENGINE_SCAN_SCAN_H
 #define KL_ENGINE_SCAN_SCAN_H
 
 #include "engine/shard/shard.h"
 #include "types/rows.h"
 
-/* More pseudo columns of a scan. */
-#define KL_COL_ORIGIN (-3)                 /* origin_seq, BIGINT */
-#define KL_COL_PREV (-4)                   /* prev_seq, BIGINT */
-#define KL__HERE_BYTES ((size_t)512 << 10) /* of rows, that a loop reads for one statement */
-/* max_deleted of iterators on a loop or a writer, for which others wait: after a large UPDATE the old rows lie before
- * the first live one, and passing over them takes a fraction of a second. */
+/* Additional pseudo columns that a scan can return. */
+#define KL_COL_ORIGIN (-3)                 /* the row's origin_seq, as BIGINT */
+#define KL_COL_PREV (-4)                   /* the row's prev_seq, as BIGINT */
+#define KL__HERE_BYTES ((size_t)512 << 10) /* maximum row bytes that an event loop reads for one statement */
+/* The max_deleted limit for iterators on an event loop or a writer thread, where a slow scan delays other clients.
+ * After a large UPDATE, the deleted versions precede the first live row, and skipping them takes a fraction of a
+ * second. */
 #define KL__DELETED_MAX 5000
-/* The moment at which a statement reads, outside of a transaction. */
+/* The snapshot that a statement reads outside a transaction. */
 struct kl__read_view {
     struct kl_snapshot *snap;
-    int64_t not_before_ns; /* kl_clock_mono_ns before the snapshot was taken */
+    int64_t not_before_ns; /* value of kl_clock_mono_ns just before the snapshot was taken */
 };
+/* Takes a snapshot of the store and records the time. The caller releases ret->snap. */
 static inline void kl__read_view_take(struct kl_store *store, struct kl__read_view *ret) {
     ret->not_before_ns = kl_clock_mono_ns();
     ret->snap = kl_snapshot_take(store);
 }
 struct kl_scan {
-    struct kl_table *table;   /* USER, SHARED or STREAM; held by the caller */
+    struct kl_table *table;   /* a USER, SHARED or STREAM table; the caller holds the reference */
     struct kl_slice user;     /* partition owner */
-    struct kl_snapshot *snap; /* NULL: latest (STREAM: always NULL) */
-    struct kl_batch *batch;   /* on the shard's writer: rows of store + batch; then snap is NULL. Else NULL */
-    bool is_asked; /* the batch lies over a snapshot, since which its transaction has asked whether its plans hold */
-    const struct kl__read_view *view; /* the engine's own: snap is its snapshot; else NULL */
-    struct kl__scanned *scanned;      /* the engine's own; else NULL */
-    bool here;                        /* on a loop: KL_E_ARCHIVED instead of waiting for a disk, KL_E_COSTLY instead of
-                                         reading more than KL__HERE_BYTES */
-    const struct kl_until *until;     /* how long to wait for a storage; NULL: until the engine stops */
+    struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state; always NULL for STREAM tables */
+    /* on the shard's writer thread, the write batch to read on top of the store (snap is then NULL); otherwise NULL */
+    struct kl_batch *batch;
+    /* the scan or its batch reads a snapshot, and the plan was validated after that snapshot was taken */
+    bool is_asked;
+    /* the statement's read view, whose snapshot is `snap`, or NULL; set only inside the engine */
+    const struct kl__read_view *view;
+    struct kl__scanned *scanned; /* collects statistics about the scan, or NULL; set only inside the engine */
+    /* The scan runs on an event loop. It returns KL_E_ARCHIVED instead of waiting for a disk, and KL_E_COSTLY instead
+     * of reading more than KL__HERE_BYTES. */
+    bool here;
+    const struct kl_until *until; /* limits the wait for a storage; NULL waits until the engine stops */
     const int16_t *slots;
     size_t n_slots;
-    int64_t after_seq; /* rows with _seq greater; 0: all */
-    int64_t upto_seq;  /* and at most this; 0: all */
+    int64_t after_seq; /* return only rows with a greater _seq; 0 means no lower bound */
+    int64_t upto_seq;  /* return only rows with at most this _seq; 0 means no upper bound */
     bool newest_first;
-    bool newest_likely; /* either direction will do, newest first is better where it costs nothing */
-    bool tombstones;    /* deleted rows too: ask KL_COL_DELETED */
-    const struct kl_range_values *filter_ranges; /* rows that do not meet them may be left out; NULL: none may */
-    struct kl_arena *arena;                      /* for values that cannot borrow */
-    /* A table with row security needs one of the two: no scan can forget its policies. */
-    const struct kl_guard *guard; /* rows that do not pass it never come out */
-    bool sees_all;                /* it reads for the server itself, or for a caller who passes by policies */
-    struct kl_guarding *guarding; /* with a guard: see guard.h */
+    bool newest_likely; /* any order is correct, but prefer newest first if that costs nothing */
+    bool tombstones;    /* also return deleted rows, which KL_COL_DELETED identifies */
+    /* the scan may omit rows outside these ranges; if NULL, it omits none */
+    const struct kl_range_values *filter_ranges;
+    struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
+    /* A table with row-level security requires one of the next two fields, so that no scan can omit its policies by
+     * mistake. */
+    const struct kl_guard *guard; /* the scan never returns a row that fails this filter */
+    bool sees_all; /* the scan reads for the server itself, or for a caller that is exempt from policies */
+    struct kl_guarding *guarding; /* required if policy_filter is set; see policy_state.h */
 };
+/* Opens a source over the rows of one partition in _seq order. The caller closes *ret. */
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
-/* Tombstones at or below this _seq of the partition may be gone: a resume from before needs a full snapshot. STREAM:
- * the newest row removed for want of space or age counts too. */
+/* Returns the _seq at or below which the partition's tombstones may have been removed. A client that resumes from an
+ * earlier point needs a full snapshot. For a STREAM table, the result also covers the newest row that was evicted or
+ * has expired. */
 int64_t kl_engine_gc_horizon(struct kl_engine *e, struct kl_table *t, struct kl_slice user);
 
-/* Fills slots from a row view. */
+/* Decodes the `n` columns listed in `slots` from a row view into `row`. Values borrow from the view or the arena. */
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row);
-/* Where a primary key entry says that its row is. */
+/* Decodes the value of a primary key entry into the _seq of its row. Returns false if the value is corrupt. */
 bool kl__place_decode(struct kl_slice value, int64_t *ret_seq);
-/* At most one row, by primary key. cache: of the loop that reads, or NULL. */
+/* Opens a source that returns the row with this primary key, if it exists. `cache` is the row cache of the calling
+ * event loop, or NULL. */
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err);
-/* Rows of scan->table that `path` reaches, at scan->snap, at latest, or through scan->batch; the path, and what ev
- * points to, stay until the source is closed. Rows that do not meet the condition may come too. KL_E_STALE_PLAN: its
- * index is gone. STREAM tables too. */
+/* Opens a source over the rows of scan->table that `path` selects, reading scan->snap, the latest state, or
+ * scan->batch. STREAM tables are supported too. The path and everything that `ev` points to must stay valid until the
+ * source is closed. The source may also return rows that do not meet the condition. Returns KL_E_STALE_PLAN if the
+ * path's index has been dropped. */
 enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err);
-/* How many rows the source of that path would read at most. False: too many to count in the store, or it is a scan. */
+/* Estimates the maximum number of rows that a source for this path would read. Returns false if the path is a partition
+ * scan, or if there are too many entries to count in the store. */
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret);
-/* The predicate ranges of the path's filter, for archived rows and system relations, in front of `more`; in ev's
- * arena. NULL: nothing, or there are none. */
+/* Evaluates the predicate ranges of the path's filter, which are used to prune archived rows and system relations, and
+ * prepends them to the list `more`. Allocates in ev->arena. Returns NULL if the resulting list is empty. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more);
-/* KL_E_STALE_PLAN: an index has gone, and perhaps some of its entries at the moment that is read. To be asked after
- * that moment was taken. */
+/* Returns KL_E_STALE_PLAN if the index has been dropped, in which case the snapshot may lack some of its entries. Call
+ * this after taking the snapshot. */
 enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t index);
-/* To the last key below `key`; invalid when there is none. */
+/* Moves the iterator to the last key below `key`. The iterator becomes invalid if there is no such key. */
 void kl__iter_before(struct kl_iter *it, struct kl_slice key);
-/* No row. */
+/* Returns a source without rows. The caller closes it. */
 struct kl_source *kl__scan_nothing(void);
-/* One row without slots: SELECT without FROM. */
+/* Returns a source of one row without columns, for SELECT without FROM. The caller closes it. */
 struct kl_source *kl__scan_dual(void);
-/* Rows that are already there; slots choose among `width` values of each row. */
+/* Returns a source over an array of `n_rows` rows with `width` values each, from which `slots` selects the columns. The
+ * array must outlive the source. */
 struct kl_source *kl__scan_values(
     const struct kl_val *vals, size_t width, size_t n_rows, const int16_t *slots, size_t n_slots);
-/* Whether any partition of the table has a row. Skips from scope to scope. */
+/* Sets *ret to whether any partition of the table has a row. Seeks from one scope to the next instead of reading all
+ * keys. */
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err);
 /* Sets *ret to whether a user other than `user` has a committed row in the USER table. Reads storage. */
 enum kl_rc kl__table_has_other_users(
     struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err);
 
-/* What a statement looks at. */
+/* Statistics about the data that a statement has read. */
 struct kl__scanned {
     uint64_t rows;
-    struct kl_map files; /* archived ones, by path */
+    struct kl_map files; /* set of the archived files that were read, keyed by path */
     struct kl_ways *ways;
 };
-/* Counts what a source delivers; owns it. */
+/* Wraps the source `inner` in one that adds the number of returned rows to *rows. Takes ownership of `inner`. */
 struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows);
 
-/* ---- what search indexes have found (find_rows.c) ---- */
-/* Rows by _seq, of which some may be gone; what came after `upto` the index does not know. Stays until the source is
- * closed. */
+/* ---- rows found by text and vector indexes (find_rows.c) ---- */
+/* The result of an index search: a list of _seq values, some of which may belong to deleted rows. The index does not
+ * cover rows after `upto`. The list must stay valid until its source is closed. */
 struct kl__found {
     const int64_t *seqs;
     size_t n;
     int64_t upto;
 };
-/* Those that are live at scan->snap, and every row after `upto`. */
+/* Opens a source over the found rows that are live in scan->snap, plus every row after found->upto. */
 enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl__found *found,
     struct kl_source **ret, struct kl_err *err);
-/* The _seq of the rows on a path at scan->snap, hidden ones too, ascending; the caller frees them. Any failure means
- * that the partition has to be scanned: the index is gone, or there are too many. */
+/* Returns, in ascending order, the _seq of every row that the path selects in scan->snap, including rows that policies
+ * hide. The caller frees *ret. Fails if the index has been dropped or there are too many rows; the caller must then
+ * scan the partition. */
 enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, int64_t **ret, size_t *ret_n);
-/* kl_engine_scan over those rows alone. They stay until the source is closed. */
+/* Opens a source like kl_engine_scan, restricted to the rows in the ascending list `seqs`. The list must stay valid
+ * until the source is closed. */
 enum kl_rc kl_engine_scan_seqs(struct kl_engine *e, const struct kl_scan *scan, const int64_t *seqs, size_t n,
     struct kl_source **ret, struct kl_err *err);
-/* Looks at single rows at the moment of scan->snap. One thread. */
+/* Reads individual rows by _seq from scan->snap. Not thread-safe. */
 struct kl__finder;
+/* Creates a finder for a scan that has a snapshot and no write batch. Free it with kl__finder_free. */
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
-void kl__finder_free(struct kl__finder *f); /* accepts NULL */
-/* The first n_slots values of a row, which borrow until the next one. KL_E_NOT_FOUND: it does not live. KL_E_END: it
- * does not meet scan->filter_ranges. KL_E_DECLINED: it does not pass scan->guard. */
+void kl__finder_free(struct kl__finder *f); /* Frees the finder. Accepts NULL. */
+/* Reads the first n_slots values of the row with this _seq. They are valid until the next call. Returns KL_E_NOT_FOUND
+ * if the row is not live, KL_E_END if scan->filter_ranges excludes it, and KL_E_DECLINED if it fails
+ * scan->policy_filter. */
 enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struct kl_val *row, struct kl_err *err);
 
 /* ---- partitions (partitions.c) ---- */
-/* Visits every partition of the table that has rows (partitions.c). Any thread. Stops at the first code that is not
- * KL_OK. */
+/* Callback that receives one partition. Any result other than KL_OK stops the iteration and is returned to the
+ * caller. */
 typedef enum kl_rc kl__visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err);
+/* Calls `visit` for every partition of the table that has hot or archived rows. May be called from any thread. */
 enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err);
-/* Those that have keys of a table or index in a family: KL_CF_ROW for hot rows, KL_CF_SEG for archived ones. */
+/* Calls `visit` for every partition that has keys of the table or index `id` in a column family. Pass KL_CF_ROW for hot
+ * rows and KL_CF_SEG for archived rows. */
 enum kl_rc kl__each_in(
     struct kl_engine *e, enum kl_cf cf, uint32_t id, kl__visit_partition *visit, void *ctx, struct kl_err *err);
-/* The same at a snapshot. */
+/* Selects the keys of a table or index in one column family and snapshot. */
 struct kl__keys_at {
     enum kl_cf cf;
     uint32_t id;
     struct kl_snapshot *snap;
 };
+/* Calls `visit` like kl__each_in, but reads the snapshot at->snap. */
 enum kl_rc kl__each_at(
     struct kl_engine *e, const struct kl__keys_at *at, kl__visit_partition *visit, void *ctx, struct kl_err *err);
-/* Visits the live rows of a partition, wherever they are, oldest first. KL_E_END from the visitor: enough. May block
- * (scan_cold.c). */
+/* Identifies a partition and the snapshot or write batch in which to read it. */
 struct kl__partition_at {
     struct kl_table *table;
     const struct kl_scope *scope;
-    struct kl_snapshot *snap; /* NULL: latest */
-    struct kl_batch *batch;   /* of a transaction, which is not written to meanwhile; then snap is NULL. Else NULL */
+    struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state */
+    /* a transaction's write batch, which must not change during the read (snap is then NULL); otherwise NULL */
+    struct kl_batch *batch;
 };
 typedef enum kl_rc kl__visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err);
+/* Calls `visit` for every live row of the partition, hot or archived, oldest first (scan_cold.c). The callback may
+ * return KL_E_END to stop early without an error. May block. */
 enum kl_rc kl__each_row(
     struct kl_engine *e, const struct kl__partition_at *at, kl__visit_row *visit, void *ctx, struct kl_err *err);
-/* How many there are; it stops at `most`. Reads them: nothing keeps a count. */
+/* Counts the live rows of the partition, up to `max`. This reads the rows, because no count is stored. */
 enum kl_rc kl__count_partition(struct kl_engine *e, const struct kl__partition_at *at, uint64_t most,
     const struct kl_until *until, uint64_t *ret, struct kl_err *err);
 
-/* ---- rows kept in memory between two steps of a statement (row_buffer.c) ---- */
+/* ---- rows buffered in memory between two steps of a statement (row_buffer.c) ---- */
 #define KL__ROWS_MAX_BYTES ((size_t)512 << 20)
 
-/* A sink that keeps what it is given; one owner, any one thread at a time. */
+/* A sink that stores copies of the rows it receives. Only one thread may use it at a time. */
 struct kl__rows {
     struct kl_sink sink;
-    struct kl_arena arena; /* values and arrays */
+    struct kl_arena arena; /* holds the values and all arrays */
     struct kl_sink_col *cols;
     size_t n_cols;
     struct kl__rows_chunk *first, *last;
     size_t n;
 };
-struct kl__rows *kl__rows_new(struct kl_charge *charge); /* who pays, or NULL */
-void kl__rows_free(struct kl__rows *r);                  /* accepts NULL */
-/* Empties it, so that it can be filled again. */
+/* Creates an empty row buffer whose memory is charged to `charge`, unless that is NULL. */
+struct kl__rows *kl__rows_new(struct kl_charge *charge);
+void kl__rows_free(struct kl__rows *r); /* Frees the row buffer. Accepts NULL. */
+/* Empties the row buffer so that it can be filled again. */
 void kl__rows_clear(struct kl__rows *r);
-/* Into another sink: begin, rows, end. */
+/* Sends the buffered result to another sink by calling its begin, row and end callbacks. */
 enum kl_rc kl__rows_send(const struct kl__rows *r, struct kl_sink *to, struct kl_err *err);
 
-/* The rows as a source; slots choose among their columns. The rows must outlive it. */
+/* Returns a source over the buffered rows, from which `slots` selects the columns. The buffer must outlive the
+ * source. */
 struct kl_source *kl__rows_source(const struct kl__rows *r, const int16_t *slots, size_t n_slots);
 
-/* Row after row: `struct kl__rows_pos p = {0}; while ((vals = kl__rows_next(r, &p)) != NULL)`. */
+/* Iteration position in a row buffer; zero-initialize it to start at the first row. */
 struct kl__rows_pos {
     const struct kl__rows_chunk *chunk;
     size_t i;
 };
+/* Returns the values of the next buffered row and advances `pos`, or returns NULL after the last row. */
 const struct kl_val *kl__rows_next(const struct kl__rows *r, struct kl__rows_pos *pos);
 
-/* For qsort and bsearch. */
+/* Compares two int64_t _seq values, for qsort and bsearch. */
 static inline int kl__compare_seqs(const void *a, const void *b) {
     int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
     return (x > y) - (x < y);

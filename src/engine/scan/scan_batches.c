@@ -1,24 +1,25 @@
-/* A cached partition in batches: one for each chunk, over the vectors of cache/column_cache.h.
+/* Reads a cached partition in batches, one per chunk, using the column vectors of cache/column_cache.h.
  *
- * A vector that is not kept is made from the rows of the chunk, which are opened once for all columns. The guard is
- * tested before a batch is handed out, so hidden rows are none of its rows. */
+ * A vector that is not cached is built from the chunk's rows, which are opened only once for all columns. The policy
+ * filter is applied before a batch is returned, so a batch never selects hidden rows. */
 #include "engine/cache/column_cache.h"
 #include "engine/scan/scan_cached.h"
 #include "sql/exec/batch_filter.h"
 
 #include <stdlib.h>
 
-#define ROW_STEPS 300 /* of a guard that is tested row by row */
+#define ROW_STEPS 300 /* steps charged per row when the policy filter is evaluated row by row */
 
 struct kl__batches {
     struct kl_row_batch batch;
     struct kl__cached_scan *scan;
-    bool guarding;                    /* slot i is column i, as guards have it */
-    struct kl_batch_filter guard;     /* of the first one */
-    struct kl_val *guarded_row;       /* by column */
-    struct kl_row_view *views;        /* of the chunk's rows, once a vector had to be made; layout NULL: unreadable */
-    bool has_views;                   /* they are those of this chunk */
-    struct kl__cached_column *held[]; /* of this chunk, by column */
+    bool guarding;                /* the policy filter is running, so slot numbers are column numbers */
+    struct kl_batch_filter guard; /* vectorized form of the first policy filter in the chain */
+    struct kl_val *guarded_row;   /* values for row-by-row policy tests, indexed by column */
+    /* views of the chunk's rows, created when a vector must be built; layout is NULL for an unreadable row */
+    struct kl_row_view *views;
+    bool has_views;                   /* `views` belongs to the current chunk */
+    struct kl__cached_column *held[]; /* vectors held for the current chunk, indexed by column */
 };
 
 static enum kl_rc fill_columns(
@@ -32,7 +33,7 @@ static enum kl_rc fill_columns(
     return s->base.source.fill(&s->base.source, from, to, row, err);
 }
 
-/* ---- vectors ---- */
+/* ---- column vectors ---- */
 
 static void open_views(struct kl__batches *b) {
     const struct kl__cached_scan *s = b->scan;
@@ -61,8 +62,9 @@ static bool read_cell(struct kl__cached_column *c, const struct kl_row_view *vie
     return true;
 }
 
-/* A row that is dead, or newer than the scan, need not fit the scan's table. Another scan may need that row, so a
- * vector without it is not kept. */
+/* Builds the vector of one column for the current chunk. A row that is dead or newer than the scan may be unreadable
+ * with the scan's table definition. Another scan may need that row, so the vector is cached only if all rows were
+ * readable. */
 static enum kl_rc make_column(struct kl__batches *b, int col, struct kl__cached_column **ret, struct kl_err *err) {
     struct kl__cached_scan *s = b->scan;
     struct kl__cached_column *c =
@@ -111,8 +113,9 @@ static void release_columns(struct kl__batches *b) {
     b->has_views = false;
 }
 
-/* ---- the guard ---- */
+/* ---- policy filter ---- */
 
+/* Sets *ret to whether the row at position `at` in the chunk passes the policy filter. */
 static enum kl_rc test_guard(struct kl__batches *b, size_t at, bool *ret, struct kl_err *err) {
     const struct kl__row_source *s = &b->scan->base;
     struct kl_eval ev = s->guarding->ev;
@@ -130,6 +133,8 @@ static enum kl_rc test_guard(struct kl__batches *b, size_t at, bool *ret, struct
     return KL_OK;
 }
 
+/* Removes the rows that fail the policy filter from the batch. The vectorized filter runs first, and the remaining rows
+ * are tested one by one if it does not cover all conditions. */
 static enum kl_rc apply_guard(struct kl__batches *b, struct kl_err *err) {
     struct kl_row_batch *batch = &b->batch;
     size_t kept = 0;

@@ -1,4 +1,4 @@
-/* A cached partition as a source: see partition_cache.c. */
+/* Row source that reads a cached partition row by row; see partition_cache.c. */
 #include "engine/scan/scan_cached.h"
 
 #include <stdlib.h>

@@ -1,29 +1,30 @@
-/* Partitions with segments as sources: archived rows, and both tiers one after the other. */
+/* Row sources for partitions that have segments: one reads the archived rows, and one concatenates archived and hot
+ * rows. */
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)4 << 20)
-#define MANY_ROWS 16384 /* of a cached partition: from here on it pays to leave segments out */
+#define MANY_ROWS 16384 /* minimum rows in a cached partition for segment pruning to be worthwhile */
 
 /* ---- archived rows ---- */
 
 struct cold_scan {
     struct kl__row_source base;
     struct kl__partition partition;
-    int64_t after, upto; /* rows with after < _seq <= upto */
+    int64_t after, upto; /* the scan returns rows with after < _seq <= upto */
     bool backward, tombstones;
     struct kl_iter *segments, *marks;
-    int64_t mark; /* where `marks` is; 0: at its end; -1: not read yet */
+    int64_t mark; /* _seq of the delete marker at the `marks` iterator; 0 at the end, and -1 if not read yet */
     struct kl_arena arena;
     struct kl_segment segment;
-    bool inside; /* a segment, at row group `group` */
+    bool inside; /* the scan is positioned in `segment`, at row group `group` */
     size_t group, i;
     struct kl_block *block;
     uint64_t cost;
-    struct kl__cached_partition *cached; /* has the rows of the segments; NULL: blocks do */
-    struct kl__cached_partition_pos pos; /* in the segment */
+    struct kl__cached_partition *cached; /* cached partition that supplies the segments' rows, or NULL to read blocks */
+    struct kl__cached_partition_pos pos; /* position in the cached rows of the current segment */
     int16_t slots[];
 };
 
@@ -39,7 +40,8 @@ static enum kl_rc read_mark(struct cold_scan *s, struct kl_err *err) {
     return any ? KL_OK : kl_iter_status(s->marks, err);
 }
 
-/* To the row's mark, or past its place: rows and marks come in the same order. */
+/* Advances the delete marker iterator to the row's marker, or past it if the row has none. Rows and markers are read in
+ * the same order. */
 static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err) {
     KL_TRY(s->mark < 0 ? read_mark(s, err) : KL_OK);
     while (s->mark != 0 && (s->backward ? s->mark > seq : s->mark < seq)) {
@@ -52,17 +54,17 @@ static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err
 static void leave_group(struct cold_scan *s) {
     kl_block_release(s->block);
     s->block = NULL;
-    s->group += s->backward ? (size_t)-1 : 1; /* before the first: larger than any */
+    s->group += s->backward ? (size_t)-1 : 1; /* wraps around before group 0, which ends the segment */
 }
 
-/* To a row group that is to be read. */
+/* Advances to the next row group to read, skipping segments that cannot match. Returns KL_E_END if there is none. */
 static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
     while (!s->inside || s->group >= s->segment.n_groups) {
         if (s->inside) {
             s->backward ? kl_iter_prev(s->segments) : kl_iter_next(s->segments);
             s->inside = false;
         }
-        /* Into the next segment, at its first row group that matters. */
+        /* Enter the next segment at its first row group within the scan's bounds. */
         if (!kl_iter_valid(s->segments)) {
             KL_TRY(kl_iter_status(s->segments, err));
             return KL_E_END;
@@ -91,6 +93,8 @@ static enum kl_rc next_block(struct cold_scan *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns the next archived row from the segments' blocks, skipping rows that have a delete marker or fail the policy
+ * filter. */
 static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
     for (;;) {
@@ -118,6 +122,8 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
     }
 }
 
+/* Returns the next archived row from the cached partition. The segment records are used only to skip _seq ranges that
+ * cannot match. */
 static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
     struct kl_slice bytes;
@@ -163,7 +169,7 @@ struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct 
     s->marks = kl__partition_iter(p, KL_CF_DEAD);
     kl_arena_init(&s->arena, RECORD_BYTES);
     if (s->backward) {
-        seek_segment(s, s->segments, s->upto); /* the first that ends there or later */
+        seek_segment(s, s->segments, s->upto); /* finds the first segment that ends at or after `upto` */
         if (!kl_iter_valid(s->segments)) {
             kl_iter_seek_last(s->segments);
         }
@@ -179,17 +185,18 @@ struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct 
     return &s->base.source;
 }
 
-/* ---- both tiers ---- */
+/* ---- archived and hot rows combined ---- */
 
 struct tiers {
     struct kl_source source;
-    struct kl_source *parts[2]; /* in the order of the scan; NULL: none, or ended */
+    struct kl_source *parts[2]; /* the two sources, in scan order; an unused element is NULL */
     size_t at;
     bool started;
     struct kl_engine *engine;
-    struct kl_snapshot *snap; /* its own, or NULL */
+    struct kl_snapshot *snap; /* snapshot that this source owns, or NULL */
 };
 
+/* Returns the next row of the first source, or of the second once the first is exhausted. */
 static enum kl_rc tiers_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct tiers *t = KL_CONTAINER_OF(source, struct tiers, source);
     if (!t->started) {
@@ -245,7 +252,8 @@ static enum kl_rc open_hot(struct kl_engine *e, const struct kl_scan *scan, stru
     return kl__scan_cached_partition(e, scan, ret) ? KL_OK : kl__scan_rows(e, scan, ret);
 }
 
-/* The partition has segments up to `watermark`, at a moment that the place names. */
+/* Opens the archived source for rows up to `watermark`, and the hot source for the later rows. Both read the snapshot
+ * or batch in `p`. */
 static enum kl_rc open_tiers(
     struct tiers *t, const struct kl__partition *p, const struct kl_scan *scan, int64_t watermark) {
     struct kl_scan hot = *scan;
@@ -259,8 +267,8 @@ static enum kl_rc open_tiers(
     return upto > watermark ? open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]) : KL_OK;
 }
 
-/* Whether a cached partition is better read segment by segment: their statistics rule out half of its rows, or are
- * likely to once the newest ones have been seen. */
+/* Returns true if a cached partition should be read segment by segment. This is the case if segment statistics exclude
+ * more than half of its rows, or are likely to after the newest rows have been read. */
 static bool skips_segments(const struct kl__partition *p, const struct kl_scan *scan) {
     const struct kl_range_values *ranges = p->filter_ranges;
     if (ranges == NULL || (ranges->col < 0 && ranges->next == NULL && !scan->newest_likely) || p->snap == NULL ||
@@ -281,8 +289,8 @@ static bool skips_segments(const struct kl__partition *p, const struct kl_scan *
     return skipped > rows / 2;
 }
 
-/* At latest the hot rows are opened before it is asked whether the table has segments: if it has none then, no row of
- * these had moved. */
+/* A scan without a snapshot checks for segments again after opening the hot rows. If the table still has none, then no
+ * row can have been archived before the iterator was created. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     int64_t watermark;
@@ -312,7 +320,7 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
     return KL_OK;
 }
 
-/* ---- bytes ---- */
+/* ---- visiting raw rows ---- */
 
 static struct kl_slice bytes_of(struct kl_source *s) {
     if (s->next == tiers_next) {
@@ -366,7 +374,7 @@ enum kl_rc kl__visit_row_at(
     }
     rc = kl__cold_is_dead(p, seq, err);
     if (rc != KL_E_NOT_FOUND) {
-        return rc; /* KL_OK: it is */
+        return rc; /* KL_OK means that the row is dead, so there is nothing to visit */
     }
     rc = kl__cold_row(p, seq, &block, &bytes, err);
     if (rc == KL_OK) {

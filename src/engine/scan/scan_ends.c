@@ -1,4 +1,4 @@
-/* The rows that MIN and MAX need: of each of a path's ends the first one that passes the filter. */
+/* Row source for MIN and MAX. For each path in path->ends, it returns the first row that passes the residual filter. */
 #include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
@@ -14,11 +14,11 @@ struct ends_scan {
     struct kl_snapshot *own_snap;
     struct kl_eval ev;
     size_t at, n_open;
-    struct kl_expr_set *sets; /* of ev */
+    struct kl_expr_set *sets; /* sets built while evaluating the filters; owned by this source */
     struct kl_source *ends[];
 };
 
-/* KL_E_END: no row passes. */
+/* Reads the first row of source number `end` that passes its residual filter. Returns KL_E_END if no row passes. */
 static enum kl_rc find_first(struct ends_scan *s, size_t end, struct kl_val *row, struct kl_err *err) {
     struct kl_eval ev = s->ev;
     ev.row = row;
@@ -75,7 +75,8 @@ struct kl_source *kl__scan_ends(
     s->scan = *scan;
     s->engine = e;
     s->ev = *ev;
-    if (!scan->batch && !scan->snap && !scan->view) { /* one moment for all; its reader asks whether the plan holds */
+    if (!scan->batch && !scan->snap && !scan->view) {
+        /* all paths share one snapshot; the caller checks afterwards that the plan is still valid */
         scan->snap = s->own_snap = kl_snapshot_take(e->o.store);
     }
     return &s->source;

@@ -1,14 +1,15 @@
-/* Rows by ranges of the primary key or of indexes, and the choice of a cheaper way to them (docs/adr/067).
+/* Reads rows by primary key or index ranges, and switches to a cheaper access path at run time (docs/adr/067).
  *
- * A path without an order is chosen before its first row: the one among it and its others that has the fewest entries,
- * or the scan. Rows that have to be fetched are fetched in the order of _seq once they are many.
+ * For an unordered path, the choice is made before the first row: the planned path, the alternative with the fewest
+ * entries, or a partition scan. If many rows must be fetched, they are fetched in _seq order.
  *
- * A path with an order is a bet that its LIMIT is reached early. The walk watches how many rows pass the filter. When
- * the rest of it is likely to cost more than the safe way, it reads the remaining rows that way and sorts them
- * (scan_sorted.c). Whoever pulls the rows sees no difference, so nothing has to be held back or begun again.
+ * An ordered path is efficient only if the LIMIT is reached early, so the index scan tracks how many rows pass the
+ * filter. If the rest of the index scan is likely to cost more than the fallback path, the remaining rows are read by
+ * the fallback and sorted (scan_sorted.c). The consumer receives the same rows in the same order, so nothing needs to
+ * be buffered or restarted.
  *
- * Entries and rows are read at one moment (of the caller, or taken here), or through the writer's batch: an entry
- * without its row is damage. */
+ * Entries and rows are read from one snapshot (the caller's, or one taken here), or through the writer thread's batch.
+ * An entry without its row therefore indicates corruption. */
 #include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
@@ -17,66 +18,68 @@
 
 #include <stdlib.h>
 
-#define FEW 32             /* entries: no other way is looked for */
-#define STRETCH 64         /* entries of a walk between two decisions */
-#define SMALL_TABLE 256    /* rows: no scan is worth opening in place of entries */
-#define STORE_COUNT 4096   /* entries that are counted in the store before the first row */
-#define UNKNOWN_ROWS 20000 /* on a path that nobody has counted */
-#define LIST_MAX 1000000   /* entries that are sorted by _seq at once */
-#define SORT_PRICE 2       /* of a row that goes into the heap or the list */
-#define BATCH_SHARE 2 /* rows of a scan in batches for the price of one; those that fail its filter cost far less */
+#define FEW 32             /* a path with at most this many entries is used without considering alternatives */
+#define STRETCH 64         /* number of entries read between two cost decisions */
+#define SMALL_TABLE 256    /* a partition scan is not considered for this many rows or fewer */
+#define STORE_COUNT 4096   /* maximum entries counted in the store before the first row is returned */
+#define UNKNOWN_ROWS 20000 /* assumed number of rows for a path that has not been counted */
+#define LIST_MAX 1000000   /* maximum entries that are sorted by _seq at once */
+#define SORT_PRICE 2       /* cost of adding one row to the heap or the sorted list */
+/* a batched scan reads this many rows for the cost of one; rows that fail its filter cost far less */
+#define BATCH_SHARE 2
 #define ARENA_BYTES ((size_t)256 << 20)
 #define NEVER UINT64_MAX
 
 enum mode {
     CHOOSING,
     WALKING,
-    LISTING,   /* stretches of the walk, sorted by _seq */
-    SORTED,    /* from the heap */
-    ELSEWHERE, /* another source has the rows */
+    LISTING,   /* entries are read in groups, and each group is sorted by _seq */
+    SORTED,    /* entries are taken from the heap */
+    ELSEWHERE, /* another source supplies the rows */
 };
 
-/* A way to the rows, and what it costs. */
+/* A candidate access path and its estimated cost. */
 struct way {
-    const struct kl_access_path *path; /* NULL: the scan */
-    uint64_t rows, price;              /* NEVER: there is no such way */
+    const struct kl_access_path *path; /* the path, or NULL for a partition scan */
+    uint64_t rows, price;              /* estimated rows and cost; the cost is NEVER if the path is not viable */
 };
 
 struct range_scan {
     struct kl__row_source base;
     struct kl_engine *engine;
     struct kl_scan scan;
-    const struct kl_range_values *given_ranges; /* the caller's filter_ranges */
+    const struct kl_range_values *given_ranges; /* the filter_ranges that the caller passed in */
     struct kl_snapshot *own_snap;
-    struct kl_eval ev;     /* with `arena` and `sets` */
-    struct kl_arena arena; /* of what depends on the values at hand */
+    struct kl_eval ev;     /* copy of the caller's evaluation context that uses `arena` and `sets` */
+    struct kl_arena arena; /* holds data that depends on the current parameter values; reset by each rescan */
     struct kl_expr_set *sets;
     struct kl__fetch fetch;
     bool needs_row, is_again;
     enum mode mode;
 
     struct kl__path_entries own;
-    struct kl__path_entries *others;      /* for counting; NULL: not needed so far */
-    unsigned others_begun, others_failed; /* by bit */
+    struct kl__path_entries *others; /* entries of the alternative paths, used for counting; NULL until first needed */
+    /* bitmasks of the alternatives that were opened, and of those that failed to open */
+    unsigned others_begun, others_failed;
     struct kl_source *elsewhere;
-    struct kl__heap heap; /* SORTED; LISTING: the list */
+    struct kl__heap heap; /* the heap in SORTED mode, or the list sorted by _seq in LISTING mode */
     size_t listed, list_most;
 
-    /* the walk */
-    uint64_t walked, passed_over; /* entries; those of them that were not delivered */
-    uint64_t tested, passed;      /* by the sieve */
-    uint64_t decide_at, count_at; /* values of `walked` */
-    uint64_t n_own;               /* NEVER: not known */
+    /* progress of the index scan */
+    uint64_t walked, passed_over; /* number of entries read, and how many of their rows were discarded */
+    uint64_t tested, passed;      /* number of rows tested by the residual filter, and how many passed */
+    uint64_t decide_at, count_at; /* values of `n_read` at which to decide again, and to count the alternatives again */
+    uint64_t n_own;               /* estimated entries on the planned path, or NEVER if unknown */
     struct way safe;
     int16_t slots[];
 };
 
 static bool has_order(const struct kl_access_path *p) { return p->ordered || p->n_ordered > 0; }
 
-/* Its ranges are of several indexes, so that a row may be in two. */
+/* Returns true if the path combines ranges of several indexes, so that it can find a row twice. */
 static bool is_union(const struct kl_access_path *p) { return p->n_arms > 0 && p->index_id == 0 && !p->by_key; }
 
-/* The statement has to end, or to run elsewhere. */
+/* Returns true if `rc` means that the statement must be aborted or moved to another thread or executor. */
 static bool must_stop(enum kl_rc rc) {
     return rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED;
 }
@@ -90,15 +93,17 @@ static bool pay_for_memory(struct range_scan *s, size_t n_entries) {
     return kl__path_entries_pay(&s->own, s->arena.used + n_entries * sizeof(*s->heap.list));
 }
 
-/* ---- prices ---- */
+/* ---- cost estimates ---- */
 
-/* An entry with its row, in rows of a scan of the same partition. Rows in files or in the store lie apart. */
+/* Returns the cost of reading one entry and its row, in units of one row of a partition scan. Uncached rows cost more,
+ * because they require random access to the store or to files. */
 static uint64_t entry_price(const struct range_scan *s) {
     bool near = kl__path_entries_in_memory(&s->own) && s->fetch.stamp != 0;
     return near ? KL_PRICE_ENTRY : KL_PRICE_STORED_ENTRY;
 }
 
-/* In the store counting is reading: no further than store_most. x is no way if it has `most` entries or more. */
+/* Estimates the cost of a path by counting its entries. Counting in the store requires reading, so it stops at
+ * store_max. The cost is NEVER if the path is unbounded or the count reaches its limit. */
 static struct way count_way(struct range_scan *s, struct kl__path_entries *x, uint64_t most, uint64_t store_most) {
     struct way w = {.path = x->path, .price = NEVER};
     struct kl_err ignored = {0};
@@ -109,7 +114,8 @@ static struct way count_way(struct range_scan *s, struct kl__path_entries *x, ui
     return w;
 }
 
-/* NULL: its values cannot be worked out, which the filter will report, or its index is gone. */
+/* Opens alternative path number i on first use, and returns its entries. Returns NULL if its index has been dropped, or
+ * if its values cannot be evaluated, which the statement's filter will report. */
 static struct kl__path_entries *begin_other(struct range_scan *s, size_t i) {
     const struct kl_access_path *p = s->own.path;
     if (s->others == NULL) {
@@ -127,7 +133,8 @@ static struct kl__path_entries *begin_other(struct range_scan *s, size_t i) {
     return s->others_failed >> i & 1 ? NULL : &s->others[i];
 }
 
-/* Replaces *best by another path that costs less. A skip scan is dear to count: a walk in order has its try first. */
+/* Replaces *best with the cheapest alternative path, if one costs less. Skip scans are expensive to count, so they are
+ * ignored until an ordered index scan has read some entries. */
 static void count_others(struct range_scan *s, uint64_t store_most, struct way *best) {
     for (size_t i = 0; i < s->own.path->n_others && (best->price == NEVER || best->rows > FEW); i++) {
         bool waits = s->walked == 0 && has_order(s->own.path) && kl_access_skips(&s->own.path->others[i]);
@@ -138,8 +145,8 @@ static void count_others(struct range_scan *s, uint64_t store_most, struct way *
     }
 }
 
-/* Replaces *best by the scan if that costs less, at `share` rows for the price of one. Only memory knows how many rows
- * a partition has. */
+/* Replaces *best with a partition scan if that costs less, assuming that it reads `share` rows for the cost of one.
+ * This requires a cached partition, because the row count is unknown otherwise. */
 static void count_scan(struct range_scan *s, uint64_t share, struct way *best) {
     struct kl_err ignored = {0};
     uint64_t rows = 0;
@@ -158,26 +165,30 @@ static void count_scan(struct range_scan *s, uint64_t share, struct way *best) {
     }
 }
 
-/* Under execution.random_ways: the path itself, the scan, or one of the others. */
+/* Picks the planned path, the partition scan or an alternative at random, for execution.random_ways. */
 static struct way pick_way(struct range_scan *s) {
     size_t i = kl_eval_pick(&s->ev, s->own.path->n_others + 2, 0);
     const struct kl__path_entries *x = i < 2 ? &s->own : begin_other(s, i - 2);
     return (struct way){.path = i == 1 || x == NULL ? NULL : x->path};
 }
 
-/* by NULL: the scan. */
+/* Opens a source for the path `by`, or a partition scan if `by` is NULL. */
 static enum kl_rc open_way(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *by,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     return by != NULL ? kl__scan_ranges(e, scan, by, ev, ret, err) : kl__scan_tiers(e, scan, ret, err);
 }
 
-/* ---- without an order ---- */
+/* ---- unordered paths ---- */
 
+/* Returns the cheapest of the planned path, its alternatives and a partition scan. The counting limit grows in steps,
+ * so that a selective path is found without counting the large ones. */
 static struct way cheapest_way(struct range_scan *s) {
     const struct kl_access_path *p = s->own.path;
-    uint64_t store_most = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT; /* others wait */
+    /* count less on an event loop or a writer thread */
+    uint64_t store_most = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT;
     bool is_inner = s->is_again || (p->n_eq > 0 && p->eq[0]->flags & (KL_EXPR_ROW | KL_EXPR_GIVEN));
-    bool may_scan = p->limit == NULL && !is_inner; /* else few rows are likely to do, or the join keeps the table */
+    /* with a LIMIT, a few rows are likely to suffice; a join materializes the table itself */
+    bool may_scan = p->limit == NULL && !is_inner;
     struct way best = {.price = NEVER};
     if (p->n_others == 0 && !s->own.unbounded && !(may_scan && kl__path_entries_in_memory(&s->own))) {
         return (struct way){.path = p};
@@ -210,7 +221,8 @@ static int compare_by_seq(const void *a, const void *b) {
     return kl__compare_seqs(&((const struct kl__ranked *)a)->entry.seq, &((const struct kl__ranked *)b)->entry.seq);
 }
 
-/* The next list_most entries of the walk, by _seq and each once. Without memory for them, list_most is lowered. */
+/* Reads the next list_max entries and sorts them by _seq; next_listed skips the duplicates. Lowers list_max if the
+ * memory budget cannot cover more entries. */
 static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
     struct kl__heap *h = &s->heap;
     enum kl_rc rc = KL_OK;
@@ -243,9 +255,12 @@ static enum kl_rc next_listed(struct range_scan *s, struct kl__entry *ret, struc
     return KL_OK;
 }
 
+/* Chooses the access path and the read mode for an unordered path. A union of indexes must deduplicate all its entries
+ * at once, and falls back to a partition scan if there are too many. */
 static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->own.path;
-    /* Entries alone are cheaper than any rows, and may be all that the caller's answer rests on. */
+    /* An index-only scan keeps its path: reading entries is cheaper than reading rows, and the caller's result may
+     * depend on the entries alone. */
     struct way w = !s->needs_row || s->own.n_ranges == 0 ? (struct way){.path = p}
                    : s->ev.dice != NULL                  ? pick_way(s)
                                                          : cheapest_way(s);
@@ -253,7 +268,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     if (w.path != p) {
         return read_elsewhere(s, w.path, err);
     }
-    /* Archived rows last: few of them will matter then. */
+    /* If newer rows are preferred, read archived rows last, because most of their segments can then be skipped. */
     bool cheap = s->fetch.stamp != 0 || s->fetch.watermark > 0;
     s->fetch.backward = s->own.backward = p->newest_likely && cheap;
     s->mode = is_union(p) ? LISTING : WALKING;
@@ -263,7 +278,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     return s->heap.n == s->list_most ? read_elsewhere(s, NULL, err) : KL_OK;
 }
 
-/* ---- with an order ---- */
+/* ---- ordered paths ---- */
 
 static uint64_t count_of(struct range_scan *s, const struct kl_expr *e, uint64_t none) {
     struct kl_val v;
@@ -271,9 +286,10 @@ static uint64_t count_of(struct range_scan *s, const struct kl_expr *e, uint64_t
     return known && v.i >= 0 ? KL_MIN((uint64_t)v.i, (uint64_t)UINT32_MAX) : none;
 }
 
-/* Whether the rest of the walk is likely to cost more than s->safe. Before the first entry, rows are taken to be spread
- * evenly. Later the sieve has seen how they are; since they may yet come all at once, a quarter of the safe price is
- * risked in any case. */
+/* Returns true if the rest of the index scan is likely to cost more than s->fallback. Before the first entry, matching
+ * rows are assumed to be distributed evenly. Afterwards the observed pass rate of the residual filter is used. Because
+ * matching rows may be clustered, the index scan always continues until it has spent a quarter of the fallback's
+ * cost. */
 static bool is_lost_bet(struct range_scan *s) {
     const struct kl_access_path *p = s->own.path;
     double wanted = (double)(count_of(s, p->limit, UINT32_MAX) + count_of(s, p->offset, 0));
@@ -289,7 +305,9 @@ static bool is_lost_bet(struct range_scan *s) {
     return spent * 4 >= safe && KL_MIN(left, missing / rate) * price > safe + sorted;
 }
 
-/* Memory is counted once for the other paths and once for the scan, the store a little further each time. */
+/* Updates s->fallback, the cheapest alternative to the ordered index scan, and schedules the next count. Cached indexes
+ * are counted only twice: first for the alternatives, and later also for the partition scan. In the store, each call
+ * counts a little further. */
 static void count_safe_way(struct range_scan *s) {
     struct kl_err ignored = {0};
     bool in_memory = kl__path_entries_in_memory(&s->own);
@@ -304,6 +322,8 @@ static void count_safe_way(struct range_scan *s) {
     s->count_at = s->walked == 0 ? 2 * STRETCH : in_memory ? NEVER : 4 * s->walked;
 }
 
+/* Reads the remaining rows by the path `w`, sorts them, and switches to SORTED mode. If that fails, the index scan
+ * continues, unless the statement must stop or the entries are not in the required order. */
 static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *err) {
     struct kl__sorting how = {
         .open = open_way, .path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
@@ -316,7 +336,8 @@ static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *e
         s->mode = SORTED;
         kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.path, .times = -1});
         kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.by, .times = 1, .walked = s->walked});
-    } else if (!must_stop(rc) && !s->own.unmerged) { /* too many rows, or one that the walk may never come to */
+    } else if (!must_stop(rc) && !s->own.unmerged) {
+        /* too many rows to sort, or an error in a row that the index scan may never reach */
         free(s->heap.list);
         s->heap = (struct kl__heap){0};
         kl_arena_rewind(&s->arena, mark);
@@ -326,13 +347,15 @@ static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *e
     return rc;
 }
 
+/* Decides whether to continue the ordered index scan or to switch to the fallback path, and schedules the next
+ * decision. */
 static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
     s->decide_at = s->walked + (s->ev.dice != NULL ? 1 + kl_eval_pick(&s->ev, STRETCH, 0) : STRETCH);
     if (s->ev.dice != NULL) {
         struct way w = pick_way(s);
         return w.path != s->own.path ? sort_rest(s, w, err) : KL_OK;
     }
-    if (s->tested >= 4 * STRETCH && s->passed > s->tested / 2) { /* hardly an entry is read in vain */
+    if (s->tested >= 4 * STRETCH && s->passed > s->tested / 2) { /* most rows pass the filter, so stay on this path */
         s->decide_at = NEVER;
         return KL_OK;
     }
@@ -343,6 +366,8 @@ static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
     return s->safe.price != NEVER && has_seen && is_lost_bet(s) ? sort_rest(s, s->safe, err) : KL_OK;
 }
 
+/* Starts an ordered index scan and schedules its first cost decision. If the ranges cannot be merged, sorts all rows
+ * instead. */
 static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->own.path;
     bool is_bet = p->sieve != NULL && s->needs_row && s->own.n_ranges > 0;
@@ -354,8 +379,9 @@ static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     return s->own.unmerged ? sort_rest(s, (struct way){.rows = UNKNOWN_ROWS, .price = UNKNOWN_ROWS}, err) : KL_OK;
 }
 
-/* ---- rows ---- */
+/* ---- returning rows ---- */
 
+/* Returns the next entry from the index, the list or the heap, after reconsidering the mode if a decision is due. */
 static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct kl_err *err) {
     const struct kl_access_path *p = s->own.path;
     if (s->walked >= s->decide_at && has_order(p)) {
@@ -381,7 +407,8 @@ static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct
     return KL_OK;
 }
 
-/* KL_E_DECLINED: the row does not pass. A test that fails lets it through: the caller's own will say what is wrong. */
+/* Tests the current row against the residual filter, and returns KL_E_DECLINED if it does not match. If the evaluation
+ * fails, the row is accepted, so that the caller's own filter reports the error. */
 static enum kl_rc test_sieve(struct range_scan *s, struct kl_val *row, struct kl_err *err) {
     const struct kl_access_sieve *sieve = s->own.path->sieve;
     const struct kl_val *outer = s->ev.row;
@@ -401,7 +428,8 @@ static enum kl_rc test_sieve(struct range_scan *s, struct kl_val *row, struct kl
     return rc == KL_OK && !passes ? KL_E_DECLINED : rc;
 }
 
-/* KL_E_DECLINED: on to the next entry. */
+/* Fetches and decodes the entry's row, and updates the filter statistics. Returns KL_E_DECLINED if the caller should
+ * skip the row. */
 static enum kl_rc take_row(struct range_scan *s, struct kl__entry *entry, struct kl_val *row, struct kl_err *err) {
     enum kl_rc rc = entry->row.ptr != NULL ? KL_OK : kl__fetch_row(&s->fetch, entry->seq, &entry->row, err);
     if (rc == KL_OK) {
@@ -425,6 +453,8 @@ static enum kl_rc choose_mode(struct range_scan *s, struct kl_err *err) {
     return has_order(s->own.path) ? choose_ordered(s, err) : choose_unordered(s, err);
 }
 
+/* Implements kl_source.next. Chooses the mode on the first call, and does not fetch the row if its entry provides all
+ * requested columns. */
 static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     KL_TRY(s->mode == CHOOSING ? choose_mode(s, err) : KL_OK);
@@ -462,7 +492,8 @@ static enum kl_rc range_batch(struct kl_source *source, struct kl_row_batch **re
     return can ? s->elsewhere->batch(s->elsewhere, ret, err) : KL_E_DECLINED;
 }
 
-/* All that is left is a count; less, a walk over entries. */
+/* Implements kl_source.skip without reading rows. To skip all rows (n is NEVER), it counts the entries; otherwise it
+ * steps over n entries. */
 static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     bool in_memory = kl__path_entries_in_memory(&s->own);
@@ -474,7 +505,7 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
     KL_TRY(choose_ordered(s, err));
     if (n == NEVER) {
         KL_TRY(kl__path_entries_count(&s->own, most, ret, err));
-        s->mode = SORTED; /* with an empty heap */
+        s->mode = SORTED; /* the heap is empty, so next() returns KL_E_END */
         kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .counted = *ret});
         return *ret == most ? KL_E_COSTLY : kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
     }
@@ -511,6 +542,8 @@ static void range_close(struct kl_source *source) {
     free(s);
 }
 
+/* Resets the scan and computes its key ranges from the parameter values in `ev`. Called when the source is opened and
+ * for each rescan. */
 static enum kl_rc begin_with(struct range_scan *s, const struct kl_eval *ev, struct kl_err *err) {
     s->ev = *ev;
     s->ev.arena = &s->arena;
@@ -522,9 +555,10 @@ static enum kl_rc begin_with(struct range_scan *s, const struct kl_eval *ev, str
     s->n_own = s->safe.price = NEVER;
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->own.path, &s->ev, s->given_ranges);
     s->fetch.partition.filter_ranges = s->scan.filter_ranges;
-    s->fetch.segment.last_seq = 0; /* whether it matters was asked for other values */
+    s->fetch.segment.last_seq = 0; /* the cached may_match result was computed for the previous values */
     KL_TRY(kl__path_entries_begin(&s->own, &s->ev, err));
-    if (s->own.path->n_merged > 0 && !pay_for_memory(s, 0)) { /* sorting may take less than a cursor for each range */
+    if (s->own.path->n_merged > 0 && !pay_for_memory(s, 0)) {
+        /* sorting may need less memory than one cursor per range */
         s->own.unmerged = true;
         s->own.exact = false;
     }
@@ -539,6 +573,7 @@ static enum kl_rc range_again(struct kl_source *source, struct kl_eval *ev, stru
     return begin_with(s, ev, err);
 }
 
+/* Creates a range scan, and takes a snapshot for it if the caller has not supplied a snapshot, view or batch. */
 static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct range_scan **ret, struct kl_err *err) {
     struct range_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
@@ -549,7 +584,8 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     s->base.source.again = range_again;
     s->base.source.fill = s->needs_row ? range_fill : NULL;
     s->base.source.batch = s->needs_row && !has_order(path) ? range_batch : NULL;
-    /* A live query learns from its filter when the clock will change the result. */
+    /* Do not skip rows for a live query, which must evaluate its filter to learn when the passage of time changes the
+     * result. */
     s->base.source.skip = path->exact && scan->guard == NULL && ev->turns_us == NULL ? range_skip : NULL;
     s->engine = e;
     s->scan = *scan;
@@ -558,8 +594,9 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     if (!scan->batch && !scan->snap && !scan->view) {
         s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
     }
-    /* A transaction has asked for all its statements since its snapshot was taken. One that only reads could not begin
-     * again, and an index may be its own. */
+    /* A transaction has already validated the plans of its statements after taking its snapshot, so the indexes are not
+     * checked again. A read-only transaction could not be retried, and an index may exist only inside the
+     * transaction. */
     s->own = (struct kl__path_entries){
         .engine = e, .scan = &s->scan, .path = path, .is_asked = scan->is_asked || (scan->snap && !scan->view)};
     kl_arena_init(&s->arena, ARENA_BYTES);

@@ -1,4 +1,4 @@
-/* Shared by the scan*.c files: sources over stored rows. */
+/* Internal declarations for the sources over stored rows, shared by the scan*.c files. */
 #ifndef KL_ENGINE_SCAN_SCAN_INTERNAL_H
 #define KL_ENGINE_SCAN_SCAN_INTERNAL_H
 
@@ -7,101 +7,124 @@
 #include "engine/shard/writer.h"
 
 /* ---- row_source.c ---- */
-/* What every source over row bytes has in common: the row under way, of which columns are taken out
- * as they are asked for. The allocation holds the slots behind it. */
+/* Common base of all sources that decode stored rows. It holds the current row, whose columns are decoded on demand.
+ * The slot array is allocated at the end of the enclosing struct. */
 struct kl__row_source {
     struct kl_source source;
     struct kl_table *table;
-    struct kl_arena *arena; /* for values that cannot borrow */
+    struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
     const int16_t *slots;
     size_t n_slots;
-    struct kl_row_view view; /* of the row that next() gave; its bytes stay until the next one */
+    struct kl_row_view view; /* view of the row that next() returned last; its bytes are valid until the next call */
     struct kl_slice bytes;
-    size_t left; /* bytes of rows that may still be read */
+    size_t left; /* number of row bytes that the source may still read */
     const struct kl_guard *guard;
     struct kl_guarding *guarding;
 };
-/* slots are copied to `room`, which has n_slots of them. next and close are the caller's. */
+/* Initializes the base from the scan, and copies scan->slots into `slots_buf`, which must hold n_slots elements. The
+ * caller sets the next and close callbacks. */
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *room);
-/* Takes the row apart as far as next() has to. KL_E_NOT_FOUND for a tombstone that nobody wants; KL_E_DECLINED
- * for a row that does not pass the guard: on to the next one. KL_E_COSTLY. */
+/* Makes `bytes` the current row and decodes the columns that next() must return. The caller skips the row on
+ * KL_E_NOT_FOUND (an unwanted tombstone) and on KL_E_DECLINED (the row fails the policy filter). Returns KL_E_COSTLY if
+ * the row exceeds the source's remaining byte limit. */
 enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
+/* Implements kl_source.fill: decodes slots [from, to) of the current row into `row`. */
 enum kl_rc kl__row_source_fill(
     struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
-/* Whether the scan needs more of a row than an entry of a key or index tells. */
+/* Returns true if the scan must read the row itself, because a key or index entry does not provide everything it
+ * needs. */
 bool kl__scan_needs_row(const struct kl_scan *scan);
+/* Sets `err` to report that the row with this _seq is corrupt, and returns KL_E_CORRUPT. */
 enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
+/* Sets `err` to report that the query exceeds its memory limit, and returns KL_E_TOO_LARGE. */
 enum kl_rc kl__scan_no_memory(struct kl_err *err);
 
+/* Returns the max_deleted limit for the scan's iterators: KL__DELETED_MAX on an event loop or a writer thread, and
+ * otherwise 0 (unlimited). */
 static inline uint64_t kl__scan_max_deleted(const struct kl_scan *scan) {
     return scan->here || (scan->batch != NULL && !scan->is_asked) ? KL__DELETED_MAX : 0;
 }
 
-/* ---- scan_rows.c: a partition of the row family, by _seq ---- */
+/* Opens a source over the partition's hot rows in the store, in _seq order (scan_rows.c). */
 enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret);
 
-/* ---- scan_cold.c: one source after the other, both with these many slots; owns them ---- */
+/* Returns a source that reads `first` and then `second`, and takes ownership of both. Each must have n_slots slots
+ * (scan_cold.c). */
 struct kl_source *kl__scan_both(struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second);
 
 /* ---- scan_key.c ---- */
-/* Gives a source of kl__scan_point its again(), by path->pk. Closes it on a failure. */
+/* Adds rescan support to a source from kl__scan_point; each rescan evaluates path->pk again. Closes the source on
+ * failure. */
 enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
     const struct kl_access_path *path, struct kl_err *err);
 
 /* ---- use_cache.c ---- */
-/* kl__cached_at of the scan's partition. */
+/* Calls kl__cached_at for the scan's partition and returns its result. */
 struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp);
 
-/* ---- scan_cached.c: a partition that is in memory ---- */
-/* False: it is not, or not at the moment of scan->snap. */
+/* ---- scan_cached.c: cached partitions ---- */
+/* Opens a source over the cached partition. Returns false if the partition is not cached or the cache cannot serve
+ * scan->snap. */
 bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret);
 
-/* ---- fetch_rows.c: rows whose _seq is known ---- */
+/* ---- fetch_rows.c: fetching rows by _seq ---- */
 struct kl__fetch {
-    struct kl__partition partition; /* filter_ranges: rows of segments without a match are left out */
-    bool backward;                  /* the next one is likely below the last */
+    /* the partition to read; rows in segments that its filter_ranges exclude are skipped */
+    struct kl__partition partition;
+    bool backward; /* the next requested row probably has a lower _seq than the previous one */
     /* set by kl__fetch_open */
-    struct kl__cached_partition *cached; /* NULL: rows come from the store */
-    int64_t stamp;                       /* 0: it has versions, but not this moment */
-    int64_t watermark;                   /* rows at or below it are archived; 0 with a stamp */
-    uint64_t cost;                       /* of the rows that were not cached */
+    struct kl__cached_partition *cached; /* the cached partition, or NULL if rows are read from the store */
+    /* the snapshot's stamp in the cache; 0 if the cache can supply row versions but not their visibility */
+    int64_t stamp;
+    int64_t watermark; /* rows at or below this _seq are archived; 0 if `stamp` is set */
+    uint64_t cost;     /* accumulated cost of reading rows that were not cached */
     /* hot rows */
     struct kl_iter *rows;
     bool walking, pinned;
     int misses;
     struct kl_pinned row;
-    struct kl_buf bytes; /* of a row that came through a batch */
+    struct kl_buf bytes; /* copy of the last row that was read through a write batch */
     /* archived rows */
     struct kl_arena record;
-    struct kl_segment segment; /* of the last one, in `record`; last_seq 0: none */
-    bool matters;              /* it does */
-    struct kl_block *block;    /* with that row */
+    /* segment of the last archived row, allocated in `record`; last_seq is 0 if there is none */
+    struct kl_segment segment;
+    bool matters;           /* `segment` may contain rows that match filter_ranges */
+    struct kl_block *block; /* block that contains the last archived row */
 };
-/* f: zeroed. After it, and after a failure of kl__fetch_open too, kl__fetch_close. */
+/* Initializes a zeroed fetcher. The caller must call kl__fetch_close afterwards, even if kl__fetch_open fails. */
 void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_scan *scan);
-/* place.snap or place.batch is there by now. */
+/* Prepares the fetcher for reading, by finding the cached partition or the watermark. f->partition must have a snapshot
+ * or a write batch. */
 enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struct kl_err *err);
+/* Releases the fetcher's resources, and reports the cost of its uncached reads to the partition cache. */
 void kl__fetch_close(struct kl__fetch *f);
-/* A row that an entry names: live at that moment. Its bytes stay until the next one; none: it is left out.
- * KL_E_NOT_FOUND. */
+/* Fetches the row that an index entry references, which must be live in the snapshot. The bytes are valid until the
+ * next fetch. ret->ptr is NULL if filter_ranges excludes the row's segment. Returns KL_E_NOT_FOUND if the row does not
+ * exist. */
 enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err);
-/* The same, of a row that may be gone. */
+/* Fetches a row like kl__fetch_row, but also checks that it is live. Returns KL_E_NOT_FOUND if it was deleted or
+ * replaced. */
 enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err);
 
-/* ---- scan_index.c: ranges of the primary key or of an index ---- */
+/* Opens a source over the rows in the path's primary key or index ranges (scan_index.c). */
 enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
-/* The same of a skip scan (sql/plan/skip.h). NULL: it is no cheaper than the scan of the partition, or has failed. */
+/* Opens a source for a skip scan (sql/plan/skip.h). Returns NULL if opening fails, or if scanning the partition would
+ * be at least as cheap. */
 struct kl_source *kl__scan_skipping(
     struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev);
-/* A source has read its nth row in vain, and pays for it as its reader would have. */
+/* Charges the statement's budget for the nth row that a source has read and discarded, and periodically checks the
+ * deadline. Returns KL_E_COSTLY if the budget or the event loop's limit is exceeded. */
 enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
-/* ---- scan_ends.c: a path with ends ---- */
-/* Gives the scan a moment if it has none. Each of the path's ends is then opened with that scan, and added. */
+/* ---- scan_ends.c: MIN and MAX paths ---- */
+/* Creates a source that returns the first matching row of each path in path->ends. Sets scan->snap to a new snapshot if
+ * the scan has no snapshot, view or batch. The caller then opens each of those paths with that scan and adds it with
+ * kl__scan_ends_add. */
 struct kl_source *kl__scan_ends(
     struct kl_engine *e, struct kl_scan *scan, const struct kl_access_path *path, const struct kl_eval *ev);
-void kl__scan_ends_add(struct kl_source *ends, struct kl_source *end); /* owns it */
+/* Adds the source `end` to `ends`, which takes ownership of it. */
+void kl__scan_ends_add(struct kl_source *ends, struct kl_source *end);
 
 #endif

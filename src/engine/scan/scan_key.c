@@ -1,28 +1,31 @@
-/* One row by primary key: at a snapshot, at latest, or through a writer's batch. Its memory is the arena's: a point
- * read allocates nothing else. A join begins it again for key after key, and keeps the index open for that. */
+/* Reads one row by primary key from a snapshot, from the latest state, or through a writer thread's batch. The source
+ * is allocated in the scan's arena, so a point read needs no other allocation. A join rescans the source for each key,
+ * and the primary key stays open between rescans. */
 #include "engine/scan/cursor.h"
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
 
-/* For beginning again. */
+/* State that a point scan needs for rescans. */
 struct repeated {
     struct kl_engine *engine;
     struct kl_scan scan;
     struct kl_access_path path;
-    struct kl__entries *entries; /* NULL: it has not happened yet; else `fetch` is there too */
+    /* the open primary key, or NULL before the first rescan; `fetch` is initialized at the same time */
+    struct kl__entries *entries;
     struct kl__fetch fetch;
 };
 
 struct point_scan {
     struct kl__row_source base;
     struct kl_pinned row;
-    struct kl_buf bytes;                    /* of a row that came through a batch */
-    struct kl_block *block;                 /* of an archived one: row.value is in it */
-    struct kl__cached_partition *partition; /* that has row.value */
-    struct repeated *repeated;              /* NULL: it cannot begin again */
+    struct kl_buf bytes;                    /* copy of a row that was read through a write batch */
+    struct kl_block *block;                 /* block that row.value points into, if the row is archived */
+    struct kl__cached_partition *partition; /* cached partition that row.value points into, or NULL */
+    struct repeated *repeated;              /* state for rescans, or NULL if they are not supported */
     int64_t seq;
-    bool found, pinned, cached, done; /* cached: row.value is a cache's or `repeated`'s, nothing is pinned */
-    bool needs_row;                   /* else its key entry tells all */
+    /* `cached` means that row.value belongs to a cache or to the rescan state and is not pinned */
+    bool found, pinned, cached, done;
+    bool needs_row; /* false if the primary key entry provides all requested columns */
     int16_t slots[];
 };
 
@@ -64,7 +67,8 @@ bool kl__place_decode(struct kl_slice value, int64_t *ret_seq) {
     return hot && !r.failed && *ret_seq > 0;
 }
 
-/* The key of the pk family. KL_E_NOT_FOUND for a value that no row can have. */
+/* Builds the KL_CF_PK key for the primary key values. Returns KL_E_NOT_FOUND if the key is too long for any row to have
+ * it. */
 static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const struct kl_val *vals,
     struct kl_key *ret, struct kl_err *err) {
     char room[KL_PK_MAX + 1];
@@ -80,7 +84,8 @@ static enum kl_rc damaged_entry(const struct kl_table *t, struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "primary key entry of table %s is damaged", t->qualified.ptr);
 }
 
-/* Finding a row in memory pays where it may be archived. */
+/* Returns true if the row s->seq was found in the cached partition. The cache is consulted only if the table may have
+ * archived rows, because it is not worthwhile otherwise. */
 static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
     if (kl__cold_any(e, scan->table->id) &&
         (scan->view != NULL || scan->is_asked || scan->here || scan->batch != NULL)) {
@@ -94,7 +99,8 @@ static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct p
     return s->found;
 }
 
-/* Not among the hot rows: asked after the look at them, since rows move from there. */
+/* Reads the row s->seq from its segment. Call this only after searching the hot rows, because rows move from there to
+ * segments. */
 static enum kl_rc get_cold(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     if (!kl__cold_any(e, scan->table->id)) {
@@ -106,12 +112,13 @@ static enum kl_rc get_cold(struct kl_engine *e, const struct kl_scan *scan, stru
     return rc;
 }
 
-/* Without a snapshot the row may be replaced between the two reads: then look again. */
+/* Reads the primary key entry and then its row. Without a snapshot, the row can be replaced between the two reads, in
+ * which case the lookup is retried. */
 static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, const struct kl_scope *scope,
     const struct kl_key *pk, struct point_scan *s, struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     for (int tries = 0; tries < 16; tries++) {
-        /* Where the live version of a key is. KL_E_NOT_FOUND. */
+        /* The primary key entry holds the _seq of the live row version. */
         struct kl_pinned partition;
         KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &partition, err));
         bool ok = kl__place_decode(partition.value, &s->seq);
@@ -133,6 +140,8 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
     return rc;
 }
 
+/* Reads the primary key entry and its row through the scan's write batch. Returns KL_E_NOT_FOUND if the key does not
+ * exist. */
 static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan, const struct kl_scope *scope,
     const struct kl_key *pk, struct point_scan *s, struct kl_err *err) {
     struct kl_key k;
@@ -153,6 +162,8 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     return rc == KL_E_NOT_FOUND ? damaged_entry(scan->table, err) : rc;
 }
 
+/* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
+ * loop, returns KL_E_COSTLY if the key is marked as having a large row. */
 static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct point_scan *s, struct kl_err *err) {
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
@@ -181,7 +192,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     return KL_OK;
 }
 
-/* key NULL: there is no row until it begins again. */
+/* If `key` is NULL, the source returns no row until it is rescanned. */
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
     struct point_scan *s = kl_arena_calloc(scan->arena, 1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
@@ -202,8 +213,10 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     return KL_OK;
 }
 
-/* ---- key after key ---- */
+/* ---- rescans ---- */
 
+/* Looks up a key for a rescan, opening the primary key on first use. If the key does not exist, returns KL_OK and
+ * leaves s->found false. */
 static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, struct kl_err *err) {
     struct repeated *r = s->repeated;
     char room[KL_PK_MAX + 1];

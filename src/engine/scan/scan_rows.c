@@ -1,7 +1,8 @@
-/* A partition of the row family in the order of _seq, in either direction, at a snapshot, at latest, or through a
- * writer's batch.
+/* Scans a partition's hot rows in _seq order, in either direction. It reads a snapshot, the latest state, or a writer
+ * thread's batch.
  *
- * Values borrow from the iterator until the next call. A scan without columns reads only the head of each row. */
+ * Returned values point into the iterator and are valid until the next call. A scan without columns decodes only the
+ * header of each row. */
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
 
@@ -10,11 +11,11 @@
 struct row_scan {
     struct kl__row_source base;
     struct kl_iter *it;
-    int64_t after, upto; /* 0: no bound */
+    int64_t after, upto; /* the scan returns rows with after < _seq <= upto; 0 means no bound */
     bool newest_first, tombstones, started;
     struct kl__partition partition;
     uint64_t cost;
-    struct kl_buf whole; /* a tombstone that was completed */
+    struct kl_buf whole; /* buffer for a tombstone whose values were restored from the archived row */
     int16_t slots[];
 };
 
@@ -27,6 +28,7 @@ void kl__iter_before(struct kl_iter *it, struct kl_slice key) {
     }
 }
 
+/* Positions the iterator on the first row within the scan's _seq bounds, in the scan's direction. */
 static void seek_start(struct row_scan *s, struct kl_slice partition) {
     int64_t at = s->newest_first ? s->upto : s->after;
     if (at <= 0) {
@@ -56,8 +58,9 @@ static void move_iter(struct row_scan *s) {
     }
 }
 
-/* A tombstone without the values of its row (store.h) gets them from the archived version. Compaction drops that
- * without asking for tombstones, and a file may be lost: then the key has to do. */
+/* If *bytes is a tombstone without column values (store.h), replaces it with one that has the values of the archived
+ * row version. Compaction may have dropped that version, or its file may be lost; the tombstone then keeps only its
+ * key. */
 static enum kl_rc complete_tombstone(struct row_scan *s, int64_t seq, struct kl_slice *bytes, struct kl_err *err) {
     struct kl_row_head head;
     struct kl_block *block;
@@ -77,6 +80,7 @@ static enum kl_rc complete_tombstone(struct row_scan *s, int64_t seq, struct kl_
     return rc == KL_OK ? KL_OK : kl__scan_corrupt(s->base.table, head.prev_seq, err);
 }
 
+/* Returns the next hot row, skipping unwanted tombstones and rows that fail the policy filter. */
 static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct row_scan *s = KL_CONTAINER_OF(source, struct row_scan, base.source);
     for (;;) {

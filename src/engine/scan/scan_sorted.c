@@ -1,19 +1,19 @@
-/* The rows of a path in its order, without walking its index.
+/* Produces the rows of an ordered access path in that path's order, without scanning its index.
  *
- * Rows are read by another path or by a scan. Of each that passes the sieve the key is made that it has in the path's
- * index, and these keys form a heap. So rows come exactly as the walk would have given them, ties too, and the heap can
- * take over from a walk at any entry. */
+ * The rows are read by another path or by a partition scan. For each row that passes the residual filter, the key that
+ * it has in the ordered path's index is computed and added to a heap. The heap yields exactly the order of the index
+ * scan, including ties, so it can replace the index scan at any entry. */
 #include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 
 #define MAX_ROWS 2000000
-#define ROW_BYTES ((size_t)256 << 20) /* of what one row's test may allocate */
+#define ROW_BYTES ((size_t)256 << 20) /* memory limit for evaluating the filter on one row */
 
 struct collector {
     struct kl_sink sink;
     const struct kl__sorting *how;
-    const struct kl_eval *ev; /* has the row: the sieve's slots, the columns of the order, _seq */
+    const struct kl_eval *ev; /* its current row holds the residual filter's slots, then the sort columns, then _seq */
     size_t first, n_cols;
     struct kl_arena *keys;
     struct kl__heap *heap;
@@ -25,6 +25,7 @@ static enum kl_rc collect_begin(struct kl_sink *s, const struct kl_sink_col *col
 
 static void collect_end(struct kl_sink *s, uint64_t rows) {}
 
+/* Encodes the current row's sort key and adds it to the heap, unless the index scan has already passed that row. */
 static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused, struct kl_err *err) {
     struct collector *c = KL_CONTAINER_OF(sink, struct collector, sink);
     const struct kl_access_path *p = c->how->path;
@@ -45,6 +46,7 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     return KL_OK;
 }
 
+/* Reads the rows by the fallback path, and sends those that pass the residual filter to the collector. */
 static enum kl_rc collect_rows(
     struct kl_engine *e, const struct kl_scan *scan, struct collector *c, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_access_sieve *sieve = c->how->path->sieve;

@@ -1,9 +1,9 @@
-/* Segments of a partition: finding them in the seg family, and their blocks. */
+/* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
 
-#define RECORD_BYTES ((size_t)16 << 20) /* of one partition's segment records while they are looked at */
+#define RECORD_BYTES ((size_t)16 << 20) /* memory limit for the decoded segment records of one partition */
 
 /* ---- finding segments ---- */
 
@@ -35,7 +35,7 @@ enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, str
         *ret = (struct kl_segment){.first_seq = last, .last_seq = last, .storage_id = "", .path = ""};
         return KL_OK;
     }
-    struct kl_slice record = kl_arena_dup(arena, kl_iter_value(it)); /* texts stay in it */
+    struct kl_slice record = kl_arena_dup(arena, kl_iter_value(it)); /* the decoded strings point into this copy */
     enum kl_rc rc = record.ptr != NULL ? kl_segment_decode(record, last, arena, ret) : KL_E_TOO_LARGE;
     if (rc == KL_OK) {
         return KL_OK;
@@ -100,9 +100,10 @@ enum kl_rc kl__cold_count(
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* ---- which of them matter ---- */
+/* ---- segment pruning ---- */
 
-/* NULL: not known, or no bound. */
+/* Returns true if a > b, or if a = b and or_equal is set. Returns false if either value is NULL, which stands for an
+ * unknown statistic or a missing bound. */
 static bool is_beyond(const struct kl_val *a, const struct kl_val *b, bool or_equal) {
     int c = a->null || b->null ? -1 : kl_val_cmp(a, b);
     return c > 0 || (c == 0 && or_equal);
@@ -117,7 +118,8 @@ static bool may_hold(const struct kl_segment_col *c, const struct kl_range_value
     return d->n_in == 0 && !is_beyond(&c->min, &d->hi, d->hi_excl) && !is_beyond(&d->lo, &c->max, d->lo_excl);
 }
 
-/* Statistics are about all rows of the segment: those that are dead, and tombstones, only make it matter more often. */
+/* The statistics cover all rows of the segment, including dead rows and tombstones. Those can only cause false
+ * positives. */
 bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment *s) {
     for (const struct kl_range_values *d = p->filter_ranges; d != NULL; d = d->next) {
         struct kl_segment_col c;
@@ -217,7 +219,8 @@ static enum kl_rc find_row(
     return rc;
 }
 
-/* Without a snapshot the segment's file could go before it is read. */
+/* If the caller has no snapshot, one is taken here, because the segment's file could otherwise be deleted before it is
+ * read. */
 enum kl_rc kl__cold_row(
     const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
     if (p->snap != NULL || p->batch != NULL || p->here) {

@@ -1,4 +1,4 @@
-/* Storages that cannot be reached, for system.problems. The background thread tries each one in rounds. */
+/* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
 #include "engine/scan/storages.h"
 
 #include <errno.h>
@@ -8,19 +8,19 @@
 #include <unistd.h>
 
 #define TRY_STORAGE_MS 2000
-#define REMOTE_ROUNDS 12 /* a remote storage that is well is tried in one round of so many */
+#define REMOTE_ROUNDS 12 /* a healthy remote storage is probed only once in this many rounds */
 
 struct failing {
     struct failing *next;
     int64_t since_us;
-    bool seen; /* in the round under way */
+    bool seen; /* the storage has failed in the current round */
     char error[480];
     char id[];
 };
 struct kl__storage_health {
     pthread_mutex_t lock;
-    struct failing *first; /* guarded by lock; only the background thread changes it */
-    unsigned rounds;       /* the background thread's */
+    struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
+    unsigned rounds;       /* number of rounds so far; used only by the background thread */
 };
 
 struct kl__storage_health *kl__storage_health_new(void) {
@@ -43,7 +43,7 @@ static void remove_unseen(struct kl__storage_health *h) {
 
 void kl__storage_health_free(struct kl__storage_health *h) {
     if (h != NULL) {
-        remove_unseen(h); /* none is seen between two rounds */
+        remove_unseen(h); /* removes all entries, because none is marked as seen between rounds */
         pthread_mutex_destroy(&h->lock);
         free(h);
     }
@@ -60,8 +60,9 @@ static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const ch
     return false;
 }
 
-/* Asks for an object that is not there: "not found" is an answer. The folder of a disk that is not mounted fails, since
- * its mark is not there. Opening a storage makes its folder, so that is looked for first. */
+/* Probes a storage by requesting an object that does not exist; "not found" counts as success. A directory on an
+ * unmounted disk fails, because its marker file is missing. The directory's existence is checked first, because opening
+ * the storage would create it. */
 static enum kl_rc try_storage(
     struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
     const struct kl_until until = {
@@ -71,7 +72,7 @@ static enum kl_rc try_storage(
     if (strcmp(s->type, "filesystem") == 0) {
         char inside[PATH_MAX];
         const char *base = kl__storage_base(e, s);
-        snprintf(inside, sizeof(inside), "%s/.", base); /* a file has no inside */
+        snprintf(inside, sizeof(inside), "%s/.", base); /* "/." makes the check fail for a regular file */
         if (access(inside, R_OK | W_OK | X_OK) != 0) {
             return errno == ENOENT && !has_archived(e, cat, s->id)
                        ? KL_OK

@@ -1,13 +1,14 @@
-/* Marks of the folders that storages are (kl_blob_mark): what has one is never written to, or taken for empty, while
- * its disk is not mounted.
+/* Marker files in the directories of filesystem storages (kl_blob_mark). If the disk of a marked storage is not
+ * mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
  *
- * CREATE STORAGE puts it. A folder of an older data directory, or of a storage that came with RESTORE, gets it when one
- * of the storage's files is found in it, or none is known. That is done once: a record says which storages have a
- * mark.
+ * CREATE STORAGE creates the marker. A storage from an older data directory or from RESTORE gets its marker once one of
+ * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
+ * store lists each marked storage.
  *
- * In a cluster each member marks its own folder too, when it opens the storage (storages.c).
+ * In a cluster, each node also marks its own directory when it opens the storage (storages.c).
  *
- * Key: KL_META_MARK u8 | "storage " | id.  Value: version u8 (1). */
+ *   Key:    KL_META_MARK u8 | "storage " | id
+ *   Value:  version u8 (1) */
 #include "engine/scan/storages.h"
 
 #include <stdio.h>
@@ -15,7 +16,7 @@
 #define TARGET "storage"
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)64 << 20)
-#define TRIES_MAX 100 /* files that are looked for: some may have been lost */
+#define TRIES_MAX 100 /* maximum number of files to check; more than one, because some may have been lost */
 
 static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
     int n = snprintf(key, KEY_BYTES, "%cstorage %.*s", KL_META_MARK, KL_FMT(id));
@@ -32,7 +33,7 @@ void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is) {
     }
 }
 
-/* ---- whether a folder is the right one ---- */
+/* ---- verifying a storage's directory ---- */
 
 struct look {
     struct kl__partition partition;
@@ -42,6 +43,8 @@ struct look {
     bool found;
 };
 
+/* Checks whether any of the partition's segment files exists in the storage. Returns KL_E_END once a file is found or
+ * TRIES_MAX files have been checked. */
 static enum kl_rc look_for_files(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct look *l = ctx;
     struct kl_segment *list;
@@ -61,6 +64,8 @@ static enum kl_rc look_for_files(void *ctx, const struct kl_scope *scope, struct
     return rc;
 }
 
+/* Verifies that the directory belongs to the storage. Succeeds if it contains one of the storage's segment files, or if
+ * the storage has none. */
 static enum kl_rc is_right(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct look l = {.partition.engine = e, .blob = blob, .id = id};
@@ -78,7 +83,7 @@ static enum kl_rc is_right(struct kl_engine *e, struct kl_blob *blob, const char
     return l.found || l.tries == 0 ? KL_OK : kl_fail(err, KL_E_IO, "none of its files is there: is its disk mounted?");
 }
 
-/* ---- marking ---- */
+/* ---- creating markers ---- */
 
 struct record {
     struct kl__awaited awaited;

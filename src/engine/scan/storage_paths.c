@@ -1,16 +1,17 @@
-/* Which files of a storage statements may name (COPY .. TO STORAGE, read_parquet(STORAGE ..)): not the server's own.
+/* Decides which files in a storage SQL statements may access (COPY ... TO STORAGE, read_parquet(STORAGE ...)).
  *
- * Its own are archived rows, files of FILE columns and backups. They are known by their place, which the templates of
- * storages say, and by their names, where a template was changed since. A storage may lie inside another one, so the
- * templates of all that cover the file count. In a folder, the rest of the data directory and the system's folders are
- * closed too: whoever may make storages could otherwise read the server's secrets. */
+ * Files that the server manages are reserved: archived rows, files of FILE columns, and backups. They are recognized by
+ * their location, which the storages' path templates define, and also by name, in case a template has changed. One
+ * storage can be nested inside another, so the templates of all storages that contain the file are checked. For
+ * filesystem storages, the rest of the data directory and the system directories are also protected. Otherwise a user
+ * who may create storages could read the server's secrets. */
 #include "engine/scan/storages.h"
 
 #include <stdlib.h>
 
-#define ID_DIGITS 15 /* of a file's number, at least */
+#define ID_DIGITS 15 /* minimum number of digits in the numeric name of a server-managed file */
 
-/* ---- places ---- */
+/* ---- matching path templates ---- */
 
 static size_t placeholder_takes(const char *placeholder, const char *path) {
     bool user = strncmp(placeholder, "{userId}", 8) == 0;
@@ -23,8 +24,8 @@ static size_t placeholder_takes(const char *placeholder, const char *path) {
     return n;
 }
 
-/* Whether the path is below the folder that the template begins with, below one that it makes, or in the place of one
- * on the way there. */
+/* Returns true if the path is reserved by the template. That includes paths below the template's fixed directory
+ * prefix, paths below a directory that the template can generate, and the parent directories of such a directory. */
 static bool template_covers(const char *template, const char *path) {
     const char *t = template, *p = path;
     size_t fixed = strcspn(template, "{");
@@ -43,7 +44,7 @@ static bool template_covers(const char *template, const char *path) {
         }
         size_t n = placeholder_takes(t, p);
         t = strchr(t, '}') + 1;
-        if (*t != '/' && *t != '\0') { /* more in the same part: whatever it is */
+        if (*t != '/' && *t != '\0') { /* the component has more text after the placeholder, so match any name */
             n = strcspn(p, "/");
             t += strcspn(t, "/");
         }
@@ -55,7 +56,7 @@ static bool template_covers(const char *template, const char *path) {
     return *t == '\0' || *t == '/';
 }
 
-/* ---- names ---- */
+/* ---- reserved file names ---- */
 
 static bool is_own_name(const char *path) {
     static const char *const names[] = {"manifest.json", "backup.json"};
@@ -68,9 +69,10 @@ static bool is_own_name(const char *path) {
     return own;
 }
 
-/* ---- addresses ---- */
+/* ---- absolute locations ---- */
 
-/* Of what a storage covers: a folder without symbolic links, or a bucket. NULL: there is none. */
+/* Returns the storage's canonical location, which is a directory with symbolic links resolved, or a bucket. Returns
+ * NULL if there is none. The caller frees the result. */
 static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
     const char *base = kl__storage_base(e, s);
     if (base == NULL) {
@@ -79,7 +81,7 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
     if (strcmp(s->type, "filesystem") == 0) {
         char *folder = realpath(base, NULL);
         if (folder != NULL && strcmp(folder, "/") == 0) {
-            folder[0] = '\0'; /* what is below it begins with one */
+            folder[0] = '\0'; /* paths below the root add their own leading slash */
         }
         return folder;
     }
@@ -91,13 +93,13 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
     return address;
 }
 
-/* What follows `folder` in the address; NULL: it is not below it. */
+/* Returns the part of `address` after the directory `dir`, or NULL if the address is not below that directory. */
 static const char *below(const char *folder, const char *address) {
     size_t n = strlen(folder);
     return strncmp(folder, address, n) == 0 && address[n] == '/' ? address + n + 1 : NULL;
 }
 
-/* Returns true if the file is in the data directory or in a system directory. The default storage is always open,
+/* Returns true if the file is in the data directory or in a system directory. The default storage is always accessible,
  * wherever the operator has put the data directory. */
 static bool is_closed(const struct kl_engine *e, const char *address) {
     static const char *const closed[] = {"/etc", "/root", "/proc", "/sys", "/dev", "/run", "/boot", "/var/log"};
@@ -130,7 +132,7 @@ bool kl__storage_path_is_own(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path) {
     char *base = address_of(e, s);
     if (base == NULL) {
-        return true; /* whatever it was */
+        return true; /* the location cannot be resolved, so deny access */
     }
     char *address = kl_xprintf("%s/%s", base, path);
     bool own = is_own_name(path) || storages_cover(e, cat, address) ||

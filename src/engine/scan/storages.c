@@ -1,4 +1,4 @@
-/* Storages that are open, where in them the files of a partition lie, and who writes or removes one. */
+/* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
 #include "engine/scan/storages.h"
 
 #include <stdio.h>
@@ -7,24 +7,24 @@
 #define ATTEMPTS 5
 
 struct kl__open_storage {
-    struct kl__open_storage *next; /* guarded by lock, as is all below */
+    struct kl__open_storage *next; /* this and all following fields are protected by the registry's lock */
     char *id;
-    int64_t updated_us; /* of its texts when it was opened */
-    unsigned refs;      /* its users, and the list while it is current */
+    int64_t updated_us; /* modification time of the storage's definition when it was opened */
+    unsigned refs;      /* one reference per user, plus one for the list while `current` is true */
     bool current;
     struct kl_blob *blob;
     bool is_folder;
-    bool marked; /* the folder has, or had, its mark at this member of a cluster */
+    bool marked; /* this cluster node has created the marker file in its directory at some point */
 };
 struct claim {
     struct claim *next;
-    const char *storage_id, *path; /* the claimer's */
+    const char *storage_id, *path; /* borrowed from the thread that holds the claim */
 };
 struct kl__archive {
     pthread_mutex_t lock;
     pthread_cond_t released;
     struct kl__open_storage *open;
-    struct claim *claims; /* guarded by lock */
+    struct claim *claims; /* list of claimed paths; protected by lock */
 };
 
 /* ---- opening storages ---- */
@@ -34,6 +34,7 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
     return local ? e->o.storage_dir : s->base_directory;
 }
 
+/* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
 static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, struct kl_blob **ret, struct kl_err *err) {
     struct kl_blob_texts texts = {.id = s->id,
         .type = s->type,
@@ -57,21 +58,24 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
         c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
         c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
         c.attempts = ATTEMPTS;
-        c.mark = e->writers != NULL ? s->id : NULL; /* --check has none, and changes nothing */
+        /* --check runs without writer threads and must not modify anything */
+        c.mark = e->writers != NULL ? s->id : NULL;
         rc = kl_blob_open(&c, ret, err);
     }
     kl_arena_deinit(&arena);
     return rc;
 }
 
-/* A member of a cluster may have a folder of its own, empty at first. It marks that once, and notes so in its data
- * directory: an empty file, marks/<id>-<when the storage was made>. False: it could not. */
+/* Creates the marker file in this cluster node's own storage directory, which may initially be empty. This is done only
+ * once, and is recorded by an empty file named marks/<id>-<creation time> in the data directory. Returns false on
+ * failure. */
 static bool mark_own_folder(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
     struct kl_err ignored;
     if (e->o.data_dir == NULL || e->writers == NULL) {
         return false;
     }
-    int64_t made_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us; /* a new member's own, until it starts again */
+    /* a new node has its own creation time for `local` until it restarts */
+    int64_t made_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
     kl_autofree char *folder = kl_xprintf("%s/marks", e->o.data_dir);
     kl_autofree char *note = kl_xprintf("%s/%s-%lld", folder, s->id, (long long)made_us);
     return kl_path_exists(note) ||
@@ -79,7 +83,7 @@ static bool mark_own_folder(struct kl_engine *e, const struct kl_storage *s, str
                kl_file_write_atomic(note, KL_S(""), 0600, &ignored) == KL_OK);
 }
 
-/* With the lock. */
+/* Releases a reference, and closes the storage after the last one. The caller holds the lock. */
 static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
     if (--s->refs > 0) {
         return;
@@ -104,7 +108,7 @@ static struct kl__open_storage *find_storage(struct kl__archive *a, const struct
             o->refs++;
             return o;
         }
-        o->current = false; /* its texts have changed: whoever uses it keeps it until done */
+        o->current = false; /* the definition has changed; current users keep the old handle until they release it */
         release_storage(a, o);
     }
     return NULL;
@@ -209,7 +213,7 @@ void kl__archive_release(struct kl_engine *e, const char *storage_id, const char
     pthread_mutex_unlock(&a->lock);
 }
 
-/* ---- where files go ---- */
+/* ---- file locations ---- */
 
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err) {
@@ -224,7 +228,7 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     return *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* A user's id is a part of a path: what a path has no room for is written as %2E. */
+/* Characters that are unsafe in a path component are percent-encoded, for example ".." as %2E%2E. */
 void kl__archive_put_user(struct kl_slice user, struct kl_buf *out) {
     bool dots = kl_slice_eq_str(user, ".") || kl_slice_eq_str(user, "..");
     for (size_t i = 0; i < user.len; i++) {
@@ -251,7 +255,7 @@ enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table 
             kl_buf_puts(out, t->name);
         } else if (strncmp(p, "{userId}", 8) == 0) {
             kl__archive_put_user(scope->user, out);
-        } else { /* {shard}: the catalog lets no other in */
+        } else { /* {shard}, the only other placeholder that the catalog allows */
             kl_buf_printf(out, "%u", scope->shard);
         }
         p = strchr(p, '}') + 1;
@@ -271,10 +275,10 @@ void kl__manifest_beside(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL
         name != NULL ? (int)(name + 1 - path) : 0, path);
 }
 
-/* ---- all of a user ---- */
+/* ---- removing a user's files ---- */
 
-/* The template up to the part that names the user, when nothing else varies before it: then one folder holds all that
- * is the user's. */
+/* Returns the user template up to the end of the path component with {userId}, if that prefix has no other placeholder.
+ * One directory then holds all of a user's files. Otherwise returns NULL. The caller frees the result. */
 static char *user_template(const struct kl_storage *s) {
     const char *user = strstr(s->user_template, "{userId}"), *end = strchr(user, '/');
     size_t len = end != NULL ? (size_t)(end - s->user_template) : strlen(s->user_template);
@@ -290,6 +294,7 @@ struct removal {
     const struct kl_until *until;
 };
 
+/* Deletes all objects in the directory that the storage's template yields for this user and table. */
 static enum kl_rc remove_folder(
     const struct removal *r, const struct kl_storage *s, const struct kl_table *t, struct kl_err *err) {
     struct kl__open_storage *o;

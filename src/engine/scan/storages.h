@@ -1,81 +1,97 @@
-/* Files of segments in storages: where they lie, and how they get there and back. Everything here may block: for pool
- * threads and jobs. */
+/* Access to the storages that hold segment files: opening a storage, choosing paths, and transferring files. Every
+ * function may block, so call them only from pool threads and jobs. */
 #ifndef KL_ENGINE_SCAN_STORAGES_H
 #define KL_ENGINE_SCAN_STORAGES_H
 
 #include "blob/blob.h"
 #include "engine/scan/tiers.h"
 
+/* Creates an engine's registry of open storages and claimed paths. Free it with kl__archive_free. */
 struct kl__archive *kl__archive_new(void);
-void kl__archive_free(struct kl__archive *a); /* accepts NULL */
+void kl__archive_free(struct kl__archive *a); /* Closes all storages and frees the registry. Accepts NULL. */
 
-/* The storage, open; it stays so until its texts change. Release it with kl__archive_close. KL_E_NOT_FOUND. */
+/* Reference-counted handle of an open storage. It is reused until the storage's definition changes. */
 struct kl__open_storage;
+/* Opens the storage with this id. Release the handle with kl__archive_close. Returns KL_E_NOT_FOUND if the storage does
+ * not exist. */
 enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err);
+/* Returns the storage's object store client, which is valid until the handle is released. */
 struct kl_blob *kl__archive_blob(struct kl__open_storage *s);
+/* Returns the storage's id, which is valid until the handle is released. */
 const char *kl__archive_id(const struct kl__open_storage *s);
+/* Returns true if the storage is a filesystem directory. */
 bool kl__archive_is_folder(const struct kl__open_storage *s);
-void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s); /* accepts NULL */
+/* Releases a handle from kl__archive_open. Accepts NULL. */
+void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s);
 
-/* ---- marks of folders (storage_marks.c) ---- */
-/* Marks the folders of storages that never were, as far as they are known to be the right ones. Waits for a commit:
- * neither on a loop nor on a writer. */
+/* ---- marker files in storage directories (storage_marks.c) ---- */
+/* Creates the marker file for each filesystem storage that has never had one, if its directory can be verified as the
+ * right one. Waits for a commit, so it must not run on an event loop or a writer thread. */
 void kl__storages_mark(struct kl_engine *e);
-/* The storage's folder has its mark from now on, or the storage is gone. In the change that says so. */
+/* Records in the write batch that the storage has a marker file, or deletes that record when the storage is dropped.
+ * Use the batch that commits the corresponding change. */
 void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is);
 
-/* ---- storages that cannot be reached (storage_health.c) ---- */
+/* Creates an empty list of unreachable storages (storage_health.c). Free it with kl__storage_health_free. */
 struct kl__storage_health *kl__storage_health_new(void);
-void kl__storage_health_free(struct kl__storage_health *h); /* accepts NULL */
-void kl__storage_health_check(struct kl_engine *e);         /* tries them; on the background thread */
+void kl__storage_health_free(struct kl__storage_health *h); /* Frees the list of unreachable storages. Accepts NULL. */
+/* Probes the storages and updates the list of unreachable ones. Runs on the background thread. */
+void kl__storage_health_check(struct kl_engine *e);
 struct kl__storage_failure {
     const char *id, *error;
     int64_t since_us;
 };
 typedef void kl__visit_storage_failure(void *ctx, const struct kl__storage_failure *f);
-/* Those of the last check. Under a lock: the visitor must not wait. */
+/* Calls `visit` for each storage that failed its last probe. The callback runs under a lock and must not block. */
 void kl__storage_failures_each(struct kl_engine *e, kl__visit_storage_failure *visit, void *ctx);
 
-/* Looks for the files of all tables in a storage (check_storage.c). until: both of its members are set. */
+/* Result of checking a storage's files. */
 struct kl__storage_files {
     uint64_t files, bad;
-    char first[480]; /* what is wrong with the first bad one */
+    char first[480]; /* description of the problem with the first bad file */
 };
+/* Checks the files that all tables have in a storage (check_storage.c). Both members of `until` must be set. */
 enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_until *until,
     struct kl__storage_files *ret, struct kl_err *err);
 
-/* The right to write or remove the object at a path, for one thread at a time. Both texts stay until it is released.
- * False: another thread has it, and `wait` is false. */
+/* Acquires the exclusive right to write or remove the object at a path. Both strings must stay valid until
+ * kl__archive_release. Returns false if another thread holds the claim and `wait` is false. */
 bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *path, bool wait);
+/* Releases a claim from kl__archive_claim and wakes the threads that wait for it. */
 void kl__archive_release(struct kl_engine *e, const char *storage_id, const char *path);
 
-/* Copies of files that lie elsewhere (file_cache.c); kl__segment_file uses them. */
+/* Creates the disk cache for files of storages other than `local` (file_cache.c). kl__segment_file reads through it. */
 struct kl__copies *kl__copies_new(const struct kl_engine *e);
+/* Frees the file cache's state, but keeps the files on disk. No file may be in use. */
 void kl__copies_free(struct kl__copies *c);
 
-/* Whether a path in a storage is the server's own, or in a place that is closed to statements (storage_paths.c). */
+/* Returns true if SQL statements must not access this path in the storage, because the server manages the file or it is
+ * in a protected directory (storage_paths.c). */
 bool kl__storage_path_is_own(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path);
 
-/* Where its objects are; `local` has none of its own and is the server's folder. */
+/* Returns the storage's base directory or URL. For `local`, this defaults to the server's storage directory. */
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s);
-/* Id of the storage that new files of a partition go to: the user's own, if there is one and the table says so, else
- * the table's. In the arena. */
+/* Sets *ret to the id of the storage that receives a partition's new files. This is the user's storage if the table
+ * enables use_user_storage and the user has one, and otherwise the table's storage. The string is allocated in the
+ * arena. */
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err);
-/* The folder of a partition by the storage's templates, ending in '/'. KL_E_TOO_LARGE. */
+/* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns
+ * KL_E_TOO_LARGE if the path does not fit. */
 enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
     struct kl_buf *out, struct kl_err *err);
-/* Path of the manifest beside a segment's file. */
+/* Name of the manifest file in each directory of segment files. */
 #define KL__MANIFEST "manifest.json"
+/* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */
 void kl__manifest_beside(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]);
 
-/* Removes the copy of an object that the cache may have. */
+/* Removes an object's copy from the file cache, if there is one. */
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path);
-/* Removes every object in the folders of a user in a storage, also such that no segment names. */
+/* Removes every object in a user's directories in the storage, including objects that no segment references. */
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
     const struct kl_until *until, struct kl_err *err);
-/* A user's id as a part of a path. */
+/* Appends a user id to `out` as one path component, percent-encoding unsafe characters. */
 void kl__archive_put_user(struct kl_slice user, struct kl_buf *out);
 
 #endif

@@ -1,4 +1,4 @@
-/* The newest rows of a partition. */
+/* Inspects the newest rows of a partition, to determine how far a text or vector index lags behind. */
 #include "engine/scan/tiers.h"
 
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {

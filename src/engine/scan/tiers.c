@@ -1,10 +1,10 @@
-/* What the engine knows of the tiers as a whole: which tables may have segments, what reads their files, and the locks
- * under which rows move. */
+/* Engine-wide state for archived rows: the set of tables that may have segments, the segment reader, and the locks that
+ * protect row movement. */
 #include "engine/scan/storages.h"
 
 #include <stdlib.h>
 
-/* ---- which tables ---- */
+/* ---- tables with segments ---- */
 
 bool kl__cold_any(const struct kl_engine *e, uint32_t table) {
     uint64_t word = atomic_load_explicit(&e->cold->tables[table % KL__COLD_TABLE_BITS / 64], memory_order_acquire);
@@ -16,7 +16,7 @@ void kl__cold_note(struct kl_engine *e, uint32_t table) {
         &e->cold->tables[table % KL__COLD_TABLE_BITS / 64], UINT64_C(1) << (table % 64), memory_order_acq_rel);
 }
 
-/* Key: KL_META_COLD u8 | table id u32 be | shard u16 be: the shard has segments of the table. */
+/* The key is KL_META_COLD u8 | table id u32 be | shard u16 be. It exists if the shard has segments of the table. */
 struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__COLD_KEY_BYTES]) {
     kl_table_key(KL_META_COLD, table, key);
     key[KL_TABLE_KEY_BYTES] = (char)(shard >> 8);
@@ -25,7 +25,8 @@ struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__
 }
 
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
-    const char *const folders[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir}; /* segments are made in the last */
+    /* new segments are built in temp_dir */
+    const char *const folders[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir};
     e->cold = kl_xcalloc(1, sizeof(*e->cold));
     for (size_t i = 0; i < KL_LEN(folders); i++) {
         if (folders[i] != NULL) {
@@ -40,7 +41,7 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
     e->cold->archive = kl__archive_new();
     e->cold->copies = kl__copies_new(e);
     pthread_rwlockattr_t attr;
-    pthread_rwlockattr_init(&attr); /* a flush of many partitions would never let an erasure in */
+    pthread_rwlockattr_init(&attr); /* prefer writers, or a flush of many partitions would starve an erasure */
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
     for (size_t i = 0; i < KL__COLD_MOVING; i++) {
         pthread_rwlock_init(&e->cold->moving[i], &attr);

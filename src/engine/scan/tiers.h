@@ -1,25 +1,25 @@
-/* Rows that have left the hot store, as the engine sees them: where they are, which of them still live, how statements
- * reach them. Files and their content are cold/'s.
+/* The engine's view of archived rows: where they are stored, which of them are still live, and how statements read
+ * them. The file format is implemented in cold/.
  *
- * A flush moves the oldest rows of a partition, so segments and hot rows follow each other in the order of _seq:
+ * A flush archives the oldest rows of a partition, so its segments and hot rows are consecutive ranges of _seq:
  *
  *     segment | segment | segment | hot rows
  *                                 ^ the partition's watermark: the last _seq of its newest segment
  *
- * and a row's _seq says where it is. Entries of primary key and indexes name rows by their _seq: they stay as they are
- * when rows move, and moving any number of rows is one small commit. Hot rows at or below the watermark are copies that
- * scans pass by; they go in the background.
+ * A row's _seq therefore determines its location. Primary key and index entries reference rows by _seq and do not
+ * change when rows move, so moving any number of rows takes one small commit. Hot rows at or below the watermark are
+ * leftover copies, which scans ignore and a background task deletes.
  *
- * A version in a segment that is replaced or deleted gets a mark in the dead family. Rows found through an entry need
- * no look at it: entries name live versions only. A DELETE by key does not read the row when its values are not
- * needed; scan_rows.c adds them to the tombstone for readers that ask.
+ * When an archived row version is replaced or deleted, a delete marker is written to the KL_CF_DEAD column family.
+ * Reads through a key or index need not check the markers, because entries reference only live versions. A DELETE by
+ * key does not read the row unless it needs the values; scan_rows.c adds them to the tombstone for readers that request
+ * them.
  *
- * A segment that cannot have a row that a statement wants, as far as its statistics tell, is left out:
- * kl__segment_matters.
+ * A scan skips every segment whose statistics show that it has no matching row (kl__segment_matters).
  *
- * What is read comes in blocks (cold/): a row group, in memory. A query thread reads blocks from disk; on a loop or a
- * writer, where nothing may wait, a block that is not in memory is KL_E_ARCHIVED, and the statement goes on to the
- * pool. */
+ * Archived rows are read in blocks, each of which is one row group in memory (cold/). Query pool threads read blocks
+ * from disk. Event loops and writer threads must not block, so for them an uncached block results in KL_E_ARCHIVED, and
+ * the statement moves to the query pool. */
 #ifndef KL_ENGINE_SCAN_TIERS_H
 #define KL_ENGINE_SCAN_TIERS_H
 
@@ -31,169 +31,207 @@
 #define KL__COLD_KEY_BYTES (KL_TABLE_KEY_BYTES + 2)
 
 #define KL__COLD_TABLE_BITS 4096
-#define KL__COLD_MOVING 32 /* locks; ThreadSanitizer follows at most 64 that a thread holds */
+#define KL__COLD_MOVING 32 /* number of row movement locks; ThreadSanitizer tracks at most 64 held locks per thread */
 struct kl__archive;
 struct kl__copies;
-struct kl__cold {                /* of an engine */
-    struct kl_cold *files;       /* reads segments, and keeps their blocks in memory */
-    struct kl__archive *archive; /* open storages */
-    struct kl__copies *copies;   /* of files that lie elsewhere */
-    /* by table id: tables that share a bit only look for segments more often */
+struct kl__cold {                /* an engine's state for archived rows */
+    struct kl_cold *files;       /* segment reader, which also caches blocks in memory */
+    struct kl__archive *archive; /* registry of open storages */
+    struct kl__copies *copies;   /* disk cache for files of storages other than `local` */
+    /* Bitmap of the tables that may have segments, indexed by table id modulo its size. A collision only causes
+     * unnecessary segment lookups. */
     _Atomic uint64_t tables[KL__COLD_TABLE_BITS / 64];
-    pthread_rwlock_t moving[KL__COLD_MOVING]; /* by table id */
-    const char *folders[3];                   /* where archived files can be read */
+    pthread_rwlock_t moving[KL__COLD_MOVING]; /* row movement locks, indexed by table id modulo KL__COLD_MOVING */
+    const char *folders[3];                   /* directories from which archived files may be read */
     size_t n_folders;
     int64_t started_ns;
-    pthread_mutex_t removed_lock; /* a leaf */
-    struct kl_map
-        removed; /* key of garbage that waits for a member -> those who have removed it; guarded by the lock */
+    pthread_mutex_t removed_lock; /* leaf lock: no other lock is acquired while it is held */
+    /* maps the key of a pending garbage record to the nodes that have removed its file; protected by removed_lock */
+    struct kl_map removed;
 };
+/* Creates e->cold and loads the set of tables that have segments. Called when the engine starts. */
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);
+/* Frees e->cold, if it was created. */
 void kl__cold_free(struct kl_engine *e);
-/* Whether the table may have segments. Any thread, one atomic read. */
+/* Returns true if the table may have segments. This is one atomic read, and may be called from any thread. */
 bool kl__cold_any(const struct kl_engine *e, uint32_t table);
-void kl__cold_note(struct kl_engine *e, uint32_t table); /* it will have */
+/* Records in memory that the table is about to have segments. May be called from any thread. */
+void kl__cold_note(struct kl_engine *e, uint32_t table);
+/* Builds in `key`, and returns, the key of the record that states that a shard has segments of the table. */
 struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__COLD_KEY_BYTES]);
-const char *const *kl__cold_folders(const struct kl_engine *e, size_t *ret_n); /* where archived files can be read */
+/* Returns the directories from which archived files may be read. The engine owns the array. */
+const char *const *kl__cold_folders(const struct kl_engine *e, size_t *ret_n);
 
-/* A partition at a moment. */
+/* A partition, together with the snapshot and the options for reading it. */
 struct kl__partition {
     struct kl_engine *engine;
     struct kl_table *table;
     struct kl_scope scope;
-    struct kl_snapshot *snap;                    /* NULL: latest */
-    struct kl_batch *batch;                      /* on the shard's writer; then snap is NULL */
-    bool here;                                   /* on a loop */
-    const struct kl_until *until;                /* how long to wait for a storage; NULL: as long as it takes */
-    const struct kl_range_values *filter_ranges; /* rows that do not meet them are not wanted; NULL: all are */
-    struct kl__scanned *scanned;                 /* notes which files are read; or NULL */
-    /* a statement reads live rows of the store alone. Checks, backups and jobs read what is stored */
+    struct kl_snapshot *snap;     /* snapshot to read, or NULL for the latest state */
+    struct kl_batch *batch;       /* write batch to read through on the shard's writer thread; snap is then NULL */
+    bool here;                    /* the read runs on an event loop and must not block */
+    const struct kl_until *until; /* limits the wait for a storage; NULL means no time limit */
+    /* rows outside these ranges may be skipped; NULL means that all rows are needed */
+    const struct kl_range_values *filter_ranges;
+    struct kl__scanned *scanned; /* records which files are read; may be NULL */
+    /* True for statements that read only live, committed rows. Checks, backups and jobs bypass the cache and read the
+     * stored data. */
     bool may_use_cache;
 };
+/* Returns the partition and read options of a scan. The result borrows the scan's pointers. */
 struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan *scan);
 
 /* ---- the partition cache (use_cache.c) ---- */
-/* The stamp of p->snap in its cached partition, which was found after the snapshot was taken; 0: there is none. */
+/* Returns the stamp that corresponds to p->snap in the cached partition, or 0 if the cache cannot serve that snapshot.
+ * `cached` must have been looked up after the snapshot was taken. */
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached);
-/* The partition in memory, to be released, and that stamp; NULL: the store has to be read. */
+/* Returns the cached partition and sets *ret_stamp to the stamp for p->snap. The caller releases the partition. Returns
+ * NULL if the caller must read the store instead. */
 struct kl__cached_partition *kl__cached_at(const struct kl__partition *p, int64_t *ret_stamp);
-/* What reading without the cache costs, in rows of a scan of the store. */
+/* Costs of uncached reads. The unit is the cost of reading one row in a sequential scan of the store. */
 enum { KL__COST_GET = 6, KL__COST_SEEK = 8, KL__COST_SEGMENT = 32, KL__COST_BLOCK = 2048 };
-/* Rows were read at that cost, or entries of a key (index 0) or index of a partition that is cached. When it has added
- * up, they are loaded in the background. Never waits. */
+/* Records the cost of reading rows without the cache. Once the accumulated cost is high enough, the partition is loaded
+ * in the background. Never blocks. */
 void kl__rows_missed(const struct kl__partition *p, uint64_t cost);
+/* Records the cost of reading an uncached index (0 for the primary key) of a cached partition. Once the accumulated
+ * cost is high enough, the index is built in the background. Never blocks. */
 void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost);
-void kl__load_cache(struct kl_task *task); /* what they post: load_cache.c */
+/* Runs and frees a load task that one of the two functions above has posted (load_cache.c). */
+void kl__load_cache(struct kl_task *task);
 
 /* ---- segments (segments.c) ---- */
-/* The record of a range of which no row is left: it keeps the watermark. As a segment it has no rows, no row groups and
- * no file. */
+/* Placeholder record for a _seq range that has no rows left, which preserves the watermark. It decodes as a segment
+ * without rows, row groups or a file. */
 #define KL__NO_SEGMENT KL_S("\x00")
-/* The newest segment's last _seq, 0 without one. */
+/* Sets *ret to the last _seq of the partition's newest segment, or to 0 if it has no segments. */
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err);
-/* The segment that covers `seq`, in the arena. KL_E_NOT_FOUND. */
+/* Reads the record of the segment that covers `seq`, allocating in the arena. Returns KL_E_NOT_FOUND if there is
+ * none. */
 enum kl_rc kl__segment_at(
     const struct kl__partition *p, int64_t seq, struct kl_arena *arena, struct kl_segment *ret, struct kl_err *err);
-/* The one that the iterator of the seg family is at. */
+/* Decodes the segment record at the current position of a KL_CF_SEG iterator, allocating in the arena. */
 enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, struct kl_arena *arena,
     struct kl_segment *ret, struct kl_err *err);
-/* Entries of the partition in a family whose keys end in a _seq. */
+/* Returns an iterator over the partition's keys in a column family whose keys end in a _seq. The caller frees it. */
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf);
-/* The newest _seq of the partition: of a version, a tombstone, or a row that has been archived; 0: it never had one. A
- * search index that knows it is not extended again and again for the sake of deleted rows. */
+/* Sets *ret to the partition's highest _seq among row versions, tombstones and archived rows, or to 0 if it never had a
+ * row. Text and vector indexes advance to this value, so that deleted rows do not trigger repeated extensions. */
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err);
-/* Whether so many rows come after `upto`, deleted ones too. Archived rows count as many. */
+/* Returns true if at least `rows` rows, including deleted ones, have a _seq above `upto`. Also returns true if the
+ * watermark is above `upto`. */
 bool kl__is_tail_long(const struct kl__partition *p, int64_t upto, size_t rows);
-/* All of them, oldest first. */
+/* Reads all segment records of the partition into the arena, oldest first. */
 enum kl_rc kl__segments(
     const struct kl__partition *p, struct kl_arena *arena, struct kl_segment **ret, size_t *ret_n, struct kl_err *err);
-/* Files of a user's partition. */
+/* Adds the number of segment files in a user's partition to *ret. */
 enum kl_rc kl__cold_count(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, uint64_t *ret, struct kl_err *err);
-/* Whether it may have a row that is wanted, as far as its statistics tell. */
+/* Returns false if the segment's statistics prove that none of its rows matches p->filter_ranges. */
 bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment *s);
-/* The first row group that ends at or after seq; n_groups when there is none. */
+/* Returns the index of the first row group that ends at or after `seq`, or n_groups if there is none. */
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq);
-/* Where its file can be read until kl__segment_file_done(e, path), which may mean fetching it first. May block, for as
- * long as `until` says; NULL: until the engine stops. */
+/* Writes to `path` the local path of the segment's file, downloading the file first if necessary. The file can be read
+ * until kl__segment_file_done is called. May block until the deadline `until`, or until the engine stops if `until` is
+ * NULL. */
 enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
+/* Releases a path from kl__segment_file or kl__segment_whole, which allows the file cache to evict the file. */
 void kl__segment_file_done(struct kl_engine *e, const char *path);
-/* The same, with the content compared with its checksum once since the start: for readers that do not check it
- * themselves. KL_E_CORRUPT, KL_E_NOT_FOUND. */
+/* Returns a local path like kl__segment_file, and verifies the file's checksum once per process. Intended for readers
+ * that do not verify the content themselves. Returns KL_E_CORRUPT on a mismatch, and KL_E_NOT_FOUND if the file is
+ * missing. */
 enum kl_rc kl__segment_whole(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
-/* One row group, from memory or disk; KL_E_ARCHIVED where it may not be waited for. */
+/* Returns one row group as a block, from memory or disk. The caller releases the block. Returns KL_E_ARCHIVED if the
+ * block is not cached and the calling thread must not wait. */
 enum kl_rc kl__segment_block(
     const struct kl__partition *p, const struct kl_segment *s, size_t group, struct kl_block **ret, struct kl_err *err);
-/* KL_E_CORRUPT, which says which file is not there. */
+/* Sets `err` to report that the segment's file is missing, and returns KL_E_CORRUPT. */
 enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment *s, struct kl_err *err);
-/* The row with this _seq; *ret points into *ret_block, which the caller releases. KL_E_NOT_FOUND. The row may be
- * dead. */
+/* Reads the archived row with this _seq, without checking whether it is live. *ret points into *ret_block, which the
+ * caller releases. Returns KL_E_NOT_FOUND if no segment contains the row. */
 enum kl_rc kl__cold_row(
     const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err);
-/* Visits the row with this _seq, wherever it is, if it lives. */
+/* Calls `visit` for the hot or archived row with this _seq, if that row is live. */
 enum kl_rc kl__visit_row_at(
     const struct kl__partition *p, int64_t seq, kl__visit_row *visit, void *ctx, struct kl_err *err);
-/* The same, when its segment is at hand. */
+/* Reads an archived row like kl__cold_row, for a caller that already has the segment's record. */
 enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
     struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err);
 
 /* ---- scans (scan_cold.c) ---- */
-/* Archived rows up to `upto`; scan->after_seq, direction, columns and tombstones as it says. */
+/* Returns a source over the archived rows with a _seq up to `upto`. The scan supplies after_seq, the direction, the
+ * columns and whether to return tombstones. The caller closes the source. */
 struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct kl_scan *scan, int64_t upto);
-/* Live rows of the table's partition in _seq order, wherever they are. */
+/* Opens a source over the partition's live rows, both archived and hot, in _seq order. The caller closes it. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 
-/* ---- files that nobody names (garbage.c) ---- */
-/* In the commit that forgets it, or before it is written. On the shard's writer. */
+/* ---- unreferenced files (garbage.c) ---- */
+/* Adds a garbage record for a file to the shard's batch. Call it on the shard's writer thread, either in the commit
+ * that removes the last reference to the file, or before the file is written. */
 void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *path);
-void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path); /* in the commit that names it */
-/* Segments of an owner that are forgotten: their files, and the manifest beside them unless a segment that stays has
- * its file there too. A table that was made again under the name of a dropped one has its files where the old ones are.
- * In the same commit, on the shard's writer. */
+/* Deletes a file's garbage record. Call it on the shard's writer thread, in the commit that references the file. */
+void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path);
+/* Describes the segments that a commit removes from one scope. */
 struct kl__garbage_segments {
     struct kl_scope scope;
-    uint32_t gone; /* table of which none stays, whatever the store says; 0: they are removed in this batch already */
+    /* id of a table whose stored segments all count as removed; 0 if the batch already deletes the segments */
+    uint32_t gone;
     const struct kl_segment *list;
     size_t n;
 };
+/* Adds garbage records for the files of removed segments. Also adds one for each directory's manifest, unless a
+ * remaining segment uses that directory, as happens when a dropped table is created again under the same name. Call it
+ * on the shard's writer thread, in the commit that removes the segments. */
 void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g);
-bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_segment *b); /* in one folder */
+/* Returns true if the files of both segments are in the same directory of the same storage. */
+bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_segment *b);
 typedef void kl__visit_file(void *ctx, const char *storage_id, const char *path);
+/* Calls `visit` for every file that has a garbage record. */
 enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
+/* Calls `visit` for every file that has a garbage record in the snapshot `snap`. */
 enum kl_rc kl__garbage_each_at(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Those of dropped tables, and of a restore that was not finished, that a clean-up has still to find (cleanup.c). */
+/* Calls `visit` for the files of dropped tables and unfinished restores that the cleanup has not yet processed
+ * (cleanup.c). */
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Removes those that no snapshot can read; waits a while for snapshots. What cannot be removed now is tried again
- * later. Background threads. */
+/* Removes the garbage files that no snapshot can read, waiting up to timeout_ms for older snapshots to be released.
+ * Files that cannot be removed now are retried in a later sweep. Runs on background threads. */
 void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms);
-void kl__garbage_look(struct kl_engine *e); /* without patience: a timer's */
-/* The same for one storage. KL_OK: all files that were listed are gone. KL_E_TIMEOUT: some are still being read.
- * KL_E_CLUSTER_UNAVAILABLE: some wait for another member of the cluster. */
+/* Runs kl__garbage_sweep without waiting for snapshots. Called by a timer. */
+void kl__garbage_look(struct kl_engine *e);
+/* Removes the garbage files of one storage, and returns KL_OK if all listed files were removed. Returns KL_E_TIMEOUT if
+ * some may still be read, and KL_E_CLUSTER_UNAVAILABLE if another node has yet to remove its replicas. */
 enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t patience_ms, struct kl_err *err);
 
-/* ---- moving (tiers.c) ---- */
-/* Rows of a table move between tiers and segments only under this lock. It is also for a reader that must tell a moved
- * row from a deleted one. For background threads, which hold one at a time. */
+/* ---- row movement locks (tiers.c) ---- */
+/* Acquires the table's row movement lock exclusively. Rows move between tiers and segments only under this lock, so
+ * readers that must distinguish a moved row from a deleted one also take it. Only background threads may call this, and
+ * each holds one such lock at a time. */
 void kl__cold_hold_still(struct kl_engine *e, uint32_t table);
-/* The same for a thread that moves rows of one partition: others may do so in other partitions. */
+/* Acquires the table's row movement lock in shared mode, to move the rows of one partition. Other threads may move the
+ * rows of other partitions concurrently. */
 void kl__cold_move_partition(struct kl_engine *e, uint32_t table);
+/* Releases the table's row movement lock, in either mode. */
 void kl__cold_let_move(struct kl_engine *e, uint32_t table);
-void kl__cold_hold_all_still(struct kl_engine *e); /* of all tables */
+void kl__cold_hold_all_still(struct kl_engine *e); /* Acquires the row movement locks of all tables exclusively. */
+/* Releases the locks that kl__cold_hold_all_still acquired. */
 void kl__cold_let_all_move(struct kl_engine *e);
 
-/* ---- delete marks (delete_marks.c), on the shard's writer ---- */
-/* A flush of the partition begins: returns the last _seq that it moves. */
+/* ---- delete markers (delete_marks.c); called on the shard's writer thread ---- */
+/* Registers a flush of the partition, and returns the highest _seq that the flush will archive. */
 int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice user);
+/* Unregisters the partition's flush, if there is one. */
 void kl__flushing_end(struct kl__shard *s, uint32_t table, struct kl_slice user);
-void kl__flushing_free(struct kl__shard *s); /* what flushes have left that lost the lead before their end */
-/* The watermark, or the last _seq of the flush under way. A version at or below it may be in a segment: it gets a mark
- * when it is removed. */
+/* Frees the shard's remaining flush registrations, which are left over if leadership was lost during a flush. */
+void kl__flushing_free(struct kl__shard *s);
+/* Sets *ret to the partition's watermark, or to the last _seq of the running flush if that is higher. A row version at
+ * or below this value may be in a segment, so it needs a delete marker when it is removed. */
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err);
+/* Adds a delete marker for the row version `seq` to the shard's batch. */
 void kl__cold_mark(struct kl__shard *s, const struct kl__partition *p, int64_t seq);
-/* In the place's batch, or else at its snapshot: KL_OK when the version is marked, else KL_E_NOT_FOUND. */
+/* Returns KL_OK if the row version has a delete marker, and KL_E_NOT_FOUND if it has none. Reads p->batch if it is set,
+ * and otherwise p->snap. */
 enum kl_rc kl__cold_is_dead(const struct kl__partition *p, int64_t seq, struct kl_err *err);
 
 #endif

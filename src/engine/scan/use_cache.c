@@ -1,5 +1,5 @@
-/* Statements and the partition cache (cache/cache.h): at which moment they read it, and what they have cost without it.
- * When that has added up, a task for load_cache.c is posted. */
+/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to a cache stamp, and
+ * accumulates the cost of uncached reads. When that cost is high enough, it posts a task for load_cache.c. */
 #include "engine/scan/load_cache.h"
 
 #include <stdlib.h>
@@ -37,8 +37,10 @@ struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct k
     return kl__cached_at(&p, ret_stamp);
 }
 
-/* ---- misses ---- */
+/* ---- cache misses ---- */
 
+/* Adds the cost of an uncached read to the total for the partition or index, and posts a load task if the total has
+ * reached a threshold. */
 static void note_miss(const struct kl__partition *p, bool is_index, uint32_t index, uint64_t cost) {
     struct kl_engine *e = p->engine;
     struct kl_slice user = p->scope.user;

@@ -1,11 +1,11 @@
-/* See user_records.h. On the background thread. */
+/* Sweeps expired user records on the background thread; see user_records.h. */
 #include "engine/scan/user_records.h"
 
 struct sweep {
     struct kl_engine *engine;
     kl__visit_partition *visit;
     void *ctx;
-    struct kl_err damage; /* of the last scope that had some */
+    struct kl_err damage; /* error from the last scope that had corrupt records */
 };
 
 static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
