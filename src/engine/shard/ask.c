@@ -1,4 +1,4 @@
-/* See ask.h. */
+/* Requests to the leader and to other nodes. See ask.h. */
 #include "cluster/members.h"
 #include "engine/shard/ask.h"
 
@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #define MS INT64_C(1000000)
-#define LEADER_MS 3000 /* for one answer: a leader that was frozen says nothing */
+#define LEADER_MS 3000 /* timeout for one attempt, because a frozen leader never responds */
 #define OTHER_MS 1000
 #define AGAIN_MS 50
 #define STOP_MS 1000
@@ -47,7 +47,7 @@ static int64_t cut_short(const struct kl__asking *p, int64_t deadline_ns) {
     return end_ns != 0 ? KL_MIN(end_ns, deadline_ns) : deadline_ns;
 }
 
-/* q: without name and time. */
+/* Sends q to the source `kind` with a timeout of `ms`. Fills in the name and the deadline of q. */
 static enum kl_rc ask(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_peer_question q, int64_t ms,
     struct kl_buf *answer, struct kl_err *err) {
     char name[64];
@@ -59,7 +59,7 @@ static enum kl_rc ask(struct kl_engine *e, const struct kl_peer_source *kind, st
     return kl_peer_ask(e->cluster, &q, answer, err);
 }
 
-/* ---- the leader ---- */
+/* ---- requests to the leader ---- */
 
 static enum kl_rc ask_once(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     struct kl_buf *answer, struct kl_err *err) {
@@ -103,7 +103,7 @@ struct note {
     struct kl_engine *engine;
     const struct kl_peer_source *kind;
     int64_t deadline_ns;
-    char *lost; /* or NULL */
+    char *lost; /* logged if the request fails; may be NULL */
     size_t len;
     char text[];
 };
@@ -125,7 +125,7 @@ static void run_note(struct kl_task *t) {
     end_note(n, rc == KL_OK ? NULL : err.msg);
 }
 
-/* A note is not in a hurry: it outlasts a longer time without a leader than a client does. */
+/* Notifications are not urgent, so they wait longer for a leader than client requests do. */
 void kl__note_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text, const char *lost) {
     struct note *n = kl_xmalloc(sizeof(*n) + text.len);
     *n = (struct note){
@@ -137,7 +137,7 @@ void kl__note_leader(struct kl_engine *e, const struct kl_peer_source *kind, str
     }
 }
 
-/* ---- all ---- */
+/* ---- requests to all other nodes ---- */
 
 void kl__ask_others(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     bool (*take)(void *ctx, struct kl_slice answer), void *ctx) {
@@ -156,7 +156,7 @@ void kl__ask_others(struct kl_engine *e, const struct kl_peer_source *kind, stru
     kl_buf_deinit(&answer);
 }
 
-/* ---- parts of questions ---- */
+/* ---- serialization helpers ---- */
 
 void kl__put_session(struct kl_buf *b, const struct kl_session *s) {
     kl_buf_lstr(b, s->user);

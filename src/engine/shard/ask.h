@@ -1,35 +1,44 @@
-/* Questions to the other servers of a cluster (cluster/bulk.h), wherever the leader is. Each kind of question is a
- * source whose `answer` gets the engine as ctx; lead.c serves them. */
+/* Requests to the leader or to all other nodes of a cluster (cluster/bulk.h). Each request type is a kl_peer_source
+ * whose handler receives the engine as its context. lead.c registers the handlers. */
 #ifndef KL_ENGINE_SHARD_ASK_H
 #define KL_ENGINE_SHARD_ASK_H
 
 #include "cluster/bulk.h"
 #include "engine/shard/writer.h"
 
-/* Pools for work that waits for other servers, so that it holds up no query, and no other kind of such work. */
+/* Thread pools for work that waits for other nodes. Each kind of work has its own pool, so that it delays neither
+ * queries nor the other kinds. */
 struct kl__asking {
     struct kl_pool *notes, *topics, *lists, *calls;
-    int64_t leader_ms;      /* how long a question waits for a leader */
-    _Atomic int64_t end_ns; /* the server stops, and nothing waits longer; 0: it goes on */
+    int64_t leader_ms;      /* how long a request waits for a leader */
+    _Atomic int64_t end_ns; /* during shutdown, the deadline for all requests (monotonic clock); otherwise 0 */
 };
+/* Creates the pools. leader_ms is how long a request waits for a leader. Free the result with kl__asking_free. */
 struct kl__asking *kl__asking_new(int64_t leader_ms);
-void kl__asking_stop(struct kl__asking *p); /* before the cluster; both accept NULL */
+/* Stops the pools, limiting pending requests to one more second. Call before stopping the cluster. Accepts NULL. */
+void kl__asking_stop(struct kl__asking *p);
+/* Frees the pools. Accepts NULL. */
 void kl__asking_free(struct kl__asking *p);
 
-/* Asks the leader, which may be this server, and the next one when that fails: the question may be answered more than
- * once. KL_E_CLUSTER_UNAVAILABLE: none has answered in time. Blocks. */
+/* Sends a request to the leader, which may be this node, and blocks until the response arrives. The request is retried
+ * if the leader changes or cannot be reached, so it may be handled more than once. Returns KL_E_CLUSTER_UNAVAILABLE if
+ * no leader responds in time. */
 enum kl_rc kl__ask_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     struct kl_buf *answer, struct kl_err *err);
-/* The same soon, and nobody waits for it. lost: what the log says when it fails, or NULL. Copies. Any thread. */
+/* Sends a request to the leader in the background and discards the response. failure_message is logged if the request
+ * fails, unless it is NULL. Copies text and failure_message. Any thread. */
 void kl__note_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text, const char *lost);
-/* Asks each other server that is heard, for a second at most; each that does not answer is left out. `take` returns
- * false when it has enough. Blocks. */
+/* Sends a request to each other node that is in contact, waiting at most one second for each, and passes the responses
+ * to on_response. Nodes that do not respond are skipped. Stops early if on_response returns false. Blocks. */
 void kl__ask_others(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     bool (*take)(void *ctx, struct kl_slice answer), void *ctx);
 
-/* Who asks, without namespace and request. What is read borrows from the reader. */
+/* Serializes the user, actor and roles of a session. Its namespace and request are not included. */
 void kl__put_session(struct kl_buf *b, const struct kl_session *s);
+/* Reads a session written by kl__put_session. The result borrows from the reader, which fails if the data is
+ * invalid. */
 struct kl_session kl__read_session(struct kl_reader *r);
-enum kl_rc kl__check_read(const struct kl_reader *r, struct kl_err *err); /* KL_E_INVALID_INPUT when it has failed */
+/* Returns KL_E_INVALID_INPUT if the reader has failed. */
+enum kl_rc kl__check_read(const struct kl_reader *r, struct kl_err *err);
 
 #endif

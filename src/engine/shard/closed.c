@@ -1,4 +1,4 @@
-/* Partitions to which only one may commit rows, and who waits for them (txn/hold.c). */
+/* Closed partitions, to which only one transaction may commit rows, and the tasks that wait for them (txn/hold.c). */
 #include "engine/shard/writer.h"
 
 void kl__partition_close(struct kl__writer *w, struct kl__closed *c) {

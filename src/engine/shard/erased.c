@@ -1,16 +1,16 @@
-/* Users who are being erased: every write checks that its user is not one of them. users/erasure_record.c keeps the
- * records. */
+/* The in-memory set of users who are being erased. Every write checks that its user is not in the set. The persistent
+ * records are managed by users/erasure_record.c. */
 #include "engine/shard/writer.h"
 
 #include <stdlib.h>
 
 struct erased {
-    int64_t done_ns; /* 0: not yet */
+    int64_t done_ns; /* time at which the erasure finished, or 0 if it is in progress */
 };
 struct kl__erased {
-    pthread_rwlock_t lock; /* a leaf */
-    struct kl_map
-        users; /* -> struct erased; guarded by lock. Those that are done stay while a request runs that is older */
+    pthread_rwlock_t lock; /* leaf lock */
+    /* User -> struct erased; protected by lock. A finished erasure is kept while any older request is running. */
+    struct kl_map users;
     _Atomic size_t n;
 };
 

@@ -1,19 +1,19 @@
-/* The other members of the cluster: see peers.h. */
+/* Status of and requests to the other cluster members. See peers.h. */
 #include "engine/shard/peers.h"
 
 #include <stdlib.h>
 #include <time.h>
 
 #define POLL_MS 10
-#define ANSWER_MS (3600 * 1000) /* of a member that is heard all the while */
+#define ANSWER_MS (3600 * 1000) /* response timeout for a member that stays in contact */
 #define CURRENT_MS 5000
 
-/* ---- who is there ---- */
+/* ---- member status ---- */
 
 static int heard_last_first(const void *x, const void *y) {
     uint64_t a = (uint64_t)((const struct kl__peer *)x)->silent_ms,
              b = (uint64_t)((const struct kl__peer *)y)->silent_ms;
-    return (a > b) - (a < b); /* -1 is the greatest */
+    return (a > b) - (a < b); /* -1 sorts last, because the values are unsigned */
 }
 
 void kl__peers_look(struct kl_engine *e, struct kl__peers *ret) {
@@ -43,7 +43,7 @@ enum kl_rc kl__peer_ask(struct kl_engine *e, uint16_t node, const char *name, st
     return rc;
 }
 
-/* ---- how far the store is ---- */
+/* ---- waiting for the store to catch up ---- */
 
 bool kl__poll_again(const struct kl_engine *e, int64_t deadline_ns) {
     if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
@@ -71,7 +71,8 @@ enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t patience
     return KL_OK;
 }
 
-/* Answer: the index, u64 le. */
+/* Responds with the index of the last log entry that changed the store, as u64 le. Fails unless this node is the
+ * leader. */
 static enum kl_rc answer_index(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -100,6 +101,7 @@ enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
     uint64_t index = kl_read_le64(&r);
     kl_buf_deinit(&answer);
     KL_TRY(rc == KL_OK && r.failed ? kl_fail(err, KL_E_IO, "the leader's answer cannot be read") : rc);
-    /* 0: the leader has a single server's data and no entry yet, and an empty store is not as far as that. */
+    /* The index is 0 if the leader has data from a standalone server but no log entry yet. An empty store does not have
+     * that data, so wait for at least the first entry. */
     return kl__wait_stored(e, KL_MAX(index, (uint64_t)1), CURRENT_MS, err);
 }

@@ -1,10 +1,10 @@
-/* The threads beside the writers: the query pool, the background thread with the periodic work, and what each
- * loop and each query thread keeps for itself. */
+/* The engine's threads other than the writers: the query pool and the background thread with its timers. Also manages
+ * the private state of each event loop and query thread. */
 #include "engine/shard/spare_duck.h"
 
 #include <stdlib.h>
 
-/* ---- a query thread's state ---- */
+/* ---- query thread state ---- */
 
 struct kl__worker *kl__worker_new(struct kl_engine *e) {
     struct kl__worker *w = kl_xcalloc(1, sizeof(*w));
@@ -45,7 +45,7 @@ static void *worker_init(unsigned index, void *ctx) {
 
 static void worker_deinit(void *state) { kl__worker_free(state); }
 
-/* A long query must not hold up the loops, which answer everybody, and the writers. */
+/* Query threads run at a lower priority, so that a long query does not delay the event loops or the writer threads. */
 #define QUERY_LOWERED 5
 
 void kl__pools_start(struct kl_engine *e) {
@@ -83,7 +83,7 @@ void kl_engine_pool_post_for(struct kl_engine *e, struct kl_turn *t, struct kl_s
 
 static void run_timer(struct kl_task *task) {
     struct kl__timer *t = KL_CONTAINER_OF(task, struct kl__timer, task);
-    t->posted = false; /* who hurries it from now on wants another run */
+    t->posted = false; /* cleared first, so that a kl__timer_hurry during this run triggers another */
     t->run(t->engine);
 }
 
@@ -128,7 +128,7 @@ int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns) {
     return next;
 }
 
-/* ---- a loop's state ---- */
+/* ---- event loop state ---- */
 
 static void add_loop(struct kl_engine_loop *l) {
     struct kl_engine *e = l->engine;
@@ -173,7 +173,7 @@ void kl_engine_loop_free(struct kl_engine_loop *l) {
     }
 }
 
-/* ---- what the engine consists of ---- */
+/* ---- accessors ---- */
 
 unsigned kl_engine_writers(struct kl_engine *e) { return e->n_writers; }
 unsigned kl_engine_writer_of(struct kl_engine *e, uint16_t shard) { return shard % e->n_writers; }

@@ -1,4 +1,4 @@
-/* Ranges of keys that nobody can name any more go in the next commit of their shard. */
+/* Deletes unreachable key ranges in the next commit of their shard. */
 #include "engine/shard/sequence.h"
 #include "engine/shard/writer.h"
 
@@ -28,7 +28,7 @@ static void partition_range(const struct kl_scope *scope, uint32_t id, struct kl
     kl_key_partition(from, scope, id);
     *to = *from;
     bool bounded = kl_key_next_prefix(to);
-    KL_ASSERT(bounded); /* a kind of scope is 1 or 2 */
+    KL_ASSERT(bounded); /* the scope kind byte is 1 or 2, so the prefix always has a successor */
 }
 
 enum kl_rc kl__remove_partition(

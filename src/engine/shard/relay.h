@@ -1,83 +1,98 @@
-/* The relay: what the leader of a cluster has in memory alone, copied to the other servers beside the log. These are
- * the rows of STREAM tables, and who holds which message of a topic. Nothing is synced, and nobody waits for a
- * majority. docs/adr/046 has the reasons.
+/* The relay replicates state that the leader keeps only in memory, outside the Raft log: the rows of STREAM tables and
+ * the leases on topic messages. Nothing is synced to disk, and no write waits for a quorum. See docs/adr/046 for the
+ * reasons.
  *
- * Each follower asks the leader for what is new, again and again, over a connection of its own (cluster/bulk.h). A
- * series of such questions is a session: it begins with a copy of all there is, and goes on with every change, in
- * order, until the leader has lost the lead. After any failure the follower begins another one.
+ * Each follower long-polls the leader for new records over a dedicated connection (cluster/bulk.h). A series of such
+ * requests is a session. A session starts with a full copy of the state, and then delivers every change in order until
+ * the leader loses leadership. After any failure, the follower starts a new session.
  *
- *     question   session u64 | kl__relay_stage u8 | the highest _seq of a STREAM change that the follower knows, i64
- *     answer     the leader's monotonic clock in ns, i64 | more bytes of the session's records
- *     record     length of the body u64 | kind u8 | number u64 | log index u64 | body
+ *     request    session u64 | kl__relay_stage u8 | highest STREAM _seq known to the follower, i64
+ *     response   the leader's monotonic clock in ns, i64 | next bytes of the session's records
+ *     record     body length u64 | kind u8 | number u64 | log index u64 | body
  *
- * Numbers rise with each change, and with each term. A record is applied once the follower has applied the log up to
- * its index. Deadlines in bodies are of the leader's monotonic clock. */
+ * Record numbers increase with each change and with each term. A follower applies a record only after it has applied
+ * the log up to the record's index. Deadlines in record bodies refer to the leader's monotonic clock. */
 #ifndef KL_ENGINE_SHARD_RELAY_H
 #define KL_ENGINE_SHARD_RELAY_H
 
 #include "engine/shard/writer.h"
 
 #define KL__RELAY_NAME "relay"
-#define KL__RELAY_HEAD 25                    /* bytes of a record before its body */
-#define KL__RELAY_BACKLOG ((size_t)64 << 20) /* that may wait for a follower, beside a copy of all rows */
-#define KL__RELAY_POLL_MS 500                /* how long the leader keeps a question when nothing is new */
+#define KL__RELAY_HEAD 25 /* size of a record header in bytes */
+/* bytes that may be queued for a follower, in addition to a full copy of the rows */
+#define KL__RELAY_BACKLOG ((size_t)64 << 20)
+#define KL__RELAY_POLL_MS 500 /* how long the leader holds a request open when there are no new records */
 
-enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING }; /* of a session, at its follower */
+/* The state of a session, as reported by the follower. */
+enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING };
 enum kl__relay_kind {
-    KL__RELAY_ROWS = 1, /* these four: stream_relay.c */
+    KL__RELAY_ROWS = 1, /* the first four kinds are described in stream_relay.c */
     KL__RELAY_GONE,
     KL__RELAY_USER,
     KL__RELAY_SHARD,
-    KL__RELAY_LEASES, /* topic/leases.c */
-    KL__RELAY_WHOLE,  /* empty: the copy is complete */
-    KL__RELAY_CLEAR,  /* stream_relay.c; since format 4 */
+    KL__RELAY_LEASES, /* leases on topic messages; see topic/leases.c */
+    KL__RELAY_WHOLE,  /* marks the end of the initial copy; has no body */
+    KL__RELAY_CLEAR,  /* see stream_relay.c; added in format 4 */
 };
 struct kl__relay_record {
     uint8_t kind;
     uint64_t number, index;
     struct kl_slice body;
-    int64_t clock_ns; /* to be added to a deadline of the leader */
+    int64_t clock_ns; /* offset that converts the leader's deadlines to the local monotonic clock */
 };
 
-/* A condition that kl__relay_wait_ms can be used with: by the monotonic clock. */
+/* Initializes a condition variable that uses the monotonic clock, as kl__relay_wait_ms requires. */
 void kl__relay_cond_init(pthread_cond_t *cond);
+/* Waits on cond for at most `ms` milliseconds. The caller holds the lock. */
 void kl__relay_wait_ms(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t ms);
 
-/* ---- relay_out.c: at the leader ---- */
+/* ---- relay_out.c: leader side ---- */
 
+/* Creates the leader side of the relay and registers its request handler. Free it with kl__relay_out_free. */
 struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c);
-void kl__relay_out_free(struct kl__relay_out *o);        /* after the cluster has stopped; accepts NULL */
-void kl__relay_lead(struct kl_engine *e, uint64_t term); /* 0: this server follows. On the writer */
-/* Gives a change to the followers. Of a shard's rows: on the writer; else (KL_SHARD_META) on any thread. */
+/* Frees the leader side. Call after the cluster has stopped. Accepts NULL. */
+void kl__relay_out_free(struct kl__relay_out *o);
+/* Notifies the relay that this node is the leader in `term`, or a follower if term is 0. Writer thread only. */
+void kl__relay_lead(struct kl_engine *e, uint64_t term);
+/* Queues a change for the followers. Changes to a shard's rows must be sent from the writer thread. Other changes use
+ * KL_SHARD_META and may be sent from any thread. */
 void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
-/* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy. That is node
- * `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the transfer could lose STREAM rows. Not on a
- * loop or the writer. */
+/* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy. The next leader
+ * is node `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the transfer could lose STREAM rows.
+ * Must not be called on an event loop or the writer thread. */
 enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err);
-/* Before the cluster is stopped: waits a moment until the followers have applied all that was told. */
+/* Waits briefly until the followers have applied all queued records, then ends their sessions. Call before stopping the
+ * cluster. */
 void kl__relay_drain(struct kl_engine *e);
 
-/* ---- relay_in.c: at the others ---- */
+/* ---- relay_in.c: follower side ---- */
 
+/* Starts the thread that polls the leader. Stop it with kl__relay_in_stop, then free it with kl__relay_in_free. */
 struct kl__relay_in *kl__relay_in_start(struct kl_engine *e, struct kl_cluster *c);
-void kl__relay_in_stop(struct kl__relay_in *in); /* while the writer runs; both accept NULL */
+/* Stops the polling thread. The writer thread must still be running. Accepts NULL. */
+void kl__relay_in_stop(struct kl__relay_in *in);
+/* Frees the follower side. Accepts NULL. */
 void kl__relay_in_free(struct kl__relay_in *in);
-/* Begins a new session: what is still on its way is older than something that the log has brought. On the writer. */
+/* Abandons the current session so that a new one starts. Use when records in transit may be older than a change that
+ * arrived through the log. Writer thread only. */
 void kl__relay_again(struct kl_engine *e);
-/* Before this server begins to lead: applies what the last leader has still to tell, if that one is heard. On the
- * writer, for half a second at most. */
+/* Applies the previous leader's remaining records, if that node is still in contact. Call on the writer thread before
+ * this node starts to lead. Blocks for at most half a second. */
 void kl__relay_finish(struct kl_engine *e);
-/* Whether this server has all that the leader had told when it last said how far the log is. Any thread. */
+/* Returns true if this node has applied all records that the leader had sent at the last read barrier. Any thread. */
 bool kl__relay_is_current(const struct kl_engine *e);
-/* Waits for that, a second at most: then KL_E_NOT_LEADER, since the leader can answer. In a pool. */
+/* Waits up to one second until kl__relay_is_current would return true. On timeout, returns KL_E_NOT_LEADER, because the
+ * leader can serve the read. Call from a pool thread. */
 enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err);
 
-/* ---- stream_relay.c, on the writer ---- */
+/* ---- stream_relay.c; writer thread only ---- */
 
-void kl__streams_lead(struct kl_engine *e, bool leads); /* while it does, their changes are told */
-/* The body of a KL__RELAY_SHARD. known_seq: the highest that the follower has. */
+/* Starts or stops relaying changes to STREAM rows, depending on whether this node is the leader. */
+void kl__streams_lead(struct kl_engine *e, bool leads);
+/* Appends the body of a KL__RELAY_SHARD record to `out`. known_seq is the highest _seq that the follower has. */
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out);
-/* Its changes borrow the record until kl__writer_end_batch. After an error a new session has to begin. */
+/* Applies a record on a follower. The resulting changes borrow from the record until kl__writer_end_batch. After an
+ * error, the caller must start a new session. */
 enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err);
 
 #endif

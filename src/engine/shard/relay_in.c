@@ -1,5 +1,6 @@
-/* A follower's side of the relay (relay.h): one thread asks the leader, and has the writer apply what comes. It asks
- * again when that is done, so a follower that is slow gets larger pieces, and nothing piles up here. */
+/* The follower side of the relay (relay.h). One thread polls the leader and passes the records to the writer thread. It
+ * sends the next request only after they have been applied, so a slow follower receives larger responses and no backlog
+ * builds up on this side. */
 #include "base/fault.h"
 #include "cluster/bulk.h"
 #include "engine/shard/relay.h"
@@ -8,12 +9,12 @@
 #include <unistd.h>
 
 #define TARGET "cluster"
-#define ANSWER_MS (KL__RELAY_POLL_MS + 2000) /* then the leader is taken for gone */
-#define AGAIN_MS 20                          /* between two sessions */
-#define IDLE_MS 50                           /* between two looks for a leader to follow */
-#define LOG_MS 5000                          /* how long a record waits for the log */
+#define ANSWER_MS (KL__RELAY_POLL_MS + 2000) /* response timeout, after which the leader is considered lost */
+#define AGAIN_MS 20                          /* delay between sessions */
+#define IDLE_MS 50                           /* delay between checks for a leader to follow */
+#define LOG_MS 5000                          /* how long a record waits for its log entry to be applied */
 #define FINISH_MS 500
-#define HEARD_MS 300 /* a leader that was lost has been silent for longer */
+#define HEARD_MS 300 /* a leader that has been silent this long is considered lost */
 #define READ_MS 1000 /* how long a read waits for records */
 
 struct kl__relay_in {
@@ -22,14 +23,14 @@ struct kl__relay_in {
     struct kl_cluster *cluster;
     struct kl_pool *thread;
     _Atomic bool stopped;
-    _Atomic uint64_t restarts; /* a session holds while it stays the same */
-    _Atomic uint64_t number;   /* all changes up to it are applied; 0: there was no whole copy yet */
+    _Atomic uint64_t restarts; /* incremented to invalidate the current session */
+    _Atomic uint64_t number;   /* number of the last applied record, or 0 until the first full copy is complete */
     struct kl_shard_call call;
-    pthread_mutex_t lock; /* guards what follows; a leaf */
+    pthread_mutex_t lock; /* leaf lock that protects the following fields */
     pthread_cond_t changed;
-    struct session *waiting; /* for the writer, with records */
+    struct session *waiting; /* session whose records are waiting for the writer thread, or NULL */
     bool call_posted;
-    uint16_t source; /* the leader of a session whose copy is whole; 0: there is none */
+    uint16_t source; /* leader of the current session once its copy is complete; otherwise 0 */
 };
 
 struct session {
@@ -37,18 +38,18 @@ struct session {
     uint64_t id, restarts;
     uint16_t leader;
     bool begun, whole;
-    struct kl_buf bytes; /* that have come, and are not applied */
+    struct kl_buf bytes; /* bytes received but not yet applied */
     int64_t clock_ns;
-    /* of the call */
+    /* Completion signal and results of apply_bytes, which runs on the writer thread. */
     struct kl__wait wait;
     bool lacks_log;
     enum kl_rc rc;
     struct kl_err err;
 };
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
-/* False: not all of it has come. */
+/* Parses the next record and advances *bytes past it. Returns false if the record is incomplete. */
 static bool next_record(struct kl_slice *bytes, struct kl__relay_record *ret) {
     struct kl_reader r;
     kl_reader_init(&r, *bytes);
@@ -72,6 +73,8 @@ static enum kl_rc apply_record(struct session *s, const struct kl__relay_record 
     return kl__streams_follow(kl__writer_current(), r, &s->err);
 }
 
+/* Applies the session's buffered records, stopping at one that is incomplete or ahead of the applied log. Stores the
+ * result in s->rc and wakes the relay thread. */
 static void apply_bytes(struct session *s) {
     struct kl_engine *e = s->in->engine;
     struct kl_slice left = kl_buf_view(&s->bytes), behind = left;
@@ -97,7 +100,7 @@ static void apply_bytes(struct session *s) {
     kl__wait_done(&s->wait);
 }
 
-/* With the lock, which is left meanwhile. */
+/* Applies the records of the waiting session, if any. The caller holds the lock, which is released temporarily. */
 static void apply_waiting(struct kl__relay_in *in) {
     struct session *s = in->waiting;
     in->waiting = NULL;
@@ -143,16 +146,17 @@ void kl__relay_again(struct kl_engine *e) {
     }
 }
 
-/* ---- the thread ---- */
+/* ---- the relay thread ---- */
 
 static void set_source(struct kl__relay_in *in, uint16_t source) {
     pthread_mutex_lock(&in->lock);
     in->source = source;
-    pthread_cond_broadcast(&in->changed); /* also for reads */
+    pthread_cond_broadcast(&in->changed); /* also wakes reads that wait in kl__relay_wait */
     pthread_mutex_unlock(&in->lock);
 }
 
-/* A writer that is about to lead takes them before it comes to the call. */
+/* Passes the session's records to the writer thread and waits until it has processed them. If this node is about to
+ * lead, kl__relay_finish may apply them before the posted call runs. */
 static void wait_for_writer(struct session *s) {
     struct kl__relay_in *in = s->in;
     pthread_mutex_lock(&in->lock);
@@ -183,6 +187,7 @@ static enum kl_rc apply_records(struct session *s) {
     }
 }
 
+/* Sends one request to the leader. Appends the received bytes to s->bytes and updates the clock offset. */
 static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     char room[32];
     struct kl_buf text = kl_buf_on(room, sizeof(room));
@@ -201,13 +206,14 @@ static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the answer is too short or too long") : KL_OK;
 }
 
-/* 0: this server, or none. */
+/* Returns the leader's node id, or 0 if this node is the leader or there is none. */
 static uint16_t other_leader(struct kl__relay_in *in) {
     struct kl_cluster_state state;
     kl_cluster_state(in->cluster, &state);
     return state.role == KL_ROLE_LEADER ? 0 : state.leader;
 }
 
+/* Runs one session with the leader, until an error occurs or the relay is stopped. */
 static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct kl_err *err) {
     struct session s = {.in = in, .id = kl_random_u64() | 1, .restarts = in->restarts, .leader = leader};
     size_t rows_max = in->engine->o.stream_max_bytes;
@@ -237,7 +243,7 @@ static void run_sessions(struct kl_task *t) {
         struct kl_err err;
         uint16_t leader = other_leader(in);
         enum kl_rc rc = leader != 0 ? run_session(in, leader, &err) : KL_OK;
-        if (rc == KL_E_CORRUPT && !told) { /* the others come with a leader that changes, or is away */
+        if (rc == KL_E_CORRUPT && !told) { /* other errors are expected when the leader changes or is unreachable */
             kl_log_error(TARGET, "rows of STREAM tables cannot be copied from node %u: %s", leader, err.msg);
         }
         told = rc == KL_E_CORRUPT;

@@ -1,10 +1,11 @@
-/* The leader's side of the relay (relay.h): a queue of records for each follower.
+/* The leader side of the relay (relay.h), which keeps a queue of records for each follower.
  *
- * The copy is made shard by shard, as the follower takes it: the writer is held up for moments, and memory has little
- * of it. Changes of a shard are queued once it is copied. A follower that is too slow, or stops asking, loses its
- * session. What is queued when the lead is lost is still sent: so a handover loses nothing.
+ * The initial copy is produced shard by shard, as the follower consumes it. This blocks the writer thread only briefly
+ * and keeps little of the copy in memory. Changes to a shard are queued once the shard has been copied. If a follower
+ * is too slow or stops polling, its session ends. Records that are queued when this node loses leadership are still
+ * sent, so a leadership transfer loses nothing.
  *
- * Threads: the writer and consumers add records, threads of the cluster take them. The lock is a leaf. */
+ * The writer thread and topic consumers add records, and the cluster's threads remove them. The lock is a leaf lock. */
 #include "cluster/bulk.h"
 #include "engine/shard/relay.h"
 
@@ -12,34 +13,34 @@
 #include <time.h>
 #include <unistd.h>
 
-#define SESSIONS 9                      /* members of a cluster, at most */
-#define PIECE_BYTES ((size_t)1 << 20)   /* of an answer */
-#define SILENT_MS 10000                 /* of a follower, until its session ends */
-#define ASKS_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up has asked within it */
+#define SESSIONS 9                      /* maximum number of cluster members */
+#define PIECE_BYTES ((size_t)1 << 20)   /* maximum size of the records in one response */
+#define SILENT_MS 10000                 /* a session ends if its follower sends no request for this long */
+#define ASKS_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up sends a request at least this often */
 #define COPIES_MS 3000
 #define COPIES_POLL_US 2000
 #define DRAIN_MS 500
-#define TERM_SHIFT 40 /* a number is the term, and a count within it */
+#define TERM_SHIFT 40 /* a record number has the term in its high bits and a counter in its low bits */
 
 struct session {
-    uint64_t id; /* 0: none */
+    uint64_t id; /* session id, or 0 if the slot is unused */
     uint16_t node;
-    unsigned copied;   /* shards */
-    int64_t known_seq; /* as in its first question */
+    unsigned copied;   /* number of shards copied so far */
+    int64_t known_seq; /* highest _seq known to the follower, from its first request */
     int64_t asked_ms;
-    bool whole; /* it has applied the copy */
-    bool waits; /* it has applied all that it was sent, and a question is open */
+    bool whole; /* the follower has applied the full copy */
+    bool waits; /* the follower has applied everything that was sent, and has a request open */
     struct kl_buf queue;
-    size_t sent; /* bytes at the beginning of the queue */
+    size_t sent; /* number of bytes at the start of the queue that have been sent */
 };
 
 struct kl__relay_out {
     struct kl_engine *engine;
     struct kl_cluster *cluster;
-    pthread_mutex_t lock; /* guards what follows */
+    pthread_mutex_t lock; /* protects the following fields */
     pthread_cond_t changed;
     bool leads;
-    uint64_t number; /* of the last change */
+    uint64_t number; /* record number of the last change */
     struct session sessions[SESSIONS];
 };
 
@@ -66,7 +67,7 @@ void kl__relay_wait_ms(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t ms) 
     pthread_cond_timedwait(cond, lock, &t);
 }
 
-/* ---- adding ---- */
+/* ---- adding records ---- */
 
 static void add_record(
     struct kl__relay_out *o, struct session *s, enum kl__relay_kind kind, uint64_t index, const struct kl_buf *body) {
@@ -89,7 +90,8 @@ void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
     bool of_rows = shard != KL_SHARD_META;
     pthread_mutex_lock(&o->lock);
     if (o->leads) {
-        kl_cluster_tell_beside(o->cluster, o->number += of_rows); /* no read waits for leases */
+        /* leases do not advance the number, because reads do not wait for them */
+        kl_cluster_tell_beside(o->cluster, o->number += of_rows);
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
         if (o->leads && s->id != 0 && (!of_rows || shard < s->copied)) {
@@ -100,7 +102,7 @@ void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
     pthread_cond_broadcast(&o->changed);
 }
 
-/* ---- the copy ---- */
+/* ---- the initial copy ---- */
 
 struct copying {
     struct kl_shard_call call;
@@ -110,7 +112,9 @@ struct copying {
     struct kl__wait wait;
 };
 
-/* False: enough for now. Only the writer changes rows and `copied`, so the lock can be left meanwhile. */
+/* Queues a copy of the next shard. Returns false if the session has ended, all shards are copied, or the queue already
+ * fills a response. The lock is released while copying, which is safe because only the writer thread changes the rows
+ * and `copied`. */
 static bool copy_shard(const struct copying *c, struct kl_buf *body) {
     struct kl__relay_out *o = c->out;
     struct kl_engine *e = o->engine;
@@ -136,7 +140,7 @@ static bool copy_shard(const struct copying *c, struct kl_buf *body) {
 static void run_copying(struct kl_shard_call *call) {
     struct copying *c = KL_CONTAINER_OF(call, struct copying, call);
     struct kl_buf body;
-    kl_buf_init(&body, SIZE_MAX / 2); /* rows have their own limit */
+    kl_buf_init(&body, SIZE_MAX / 2); /* no limit is needed, because stream memory is limited */
     pthread_mutex_lock(&c->out->lock);
     while (copy_shard(c, &body)) {
     }
@@ -145,7 +149,8 @@ static void run_copying(struct kl_shard_call *call) {
     kl__wait_done(&c->wait);
 }
 
-/* With the lock, which is left meanwhile. */
+/* Has the writer thread copy more shards, and waits for it. The caller holds the lock, which is released
+ * temporarily. */
 static void copy_more(struct kl__relay_out *o, struct session *s) {
     struct copying c = {.call = {.shard = KL_SHARD_META, .run = run_copying}, .out = o, .session = s, .id = s->id};
     pthread_mutex_unlock(&o->lock);
@@ -156,9 +161,9 @@ static void copy_more(struct kl__relay_out *o, struct session *s) {
     pthread_mutex_lock(&o->lock);
 }
 
-/* ---- questions ---- */
+/* ---- requests from followers ---- */
 
-/* The node's own place, else that of who has not asked for the longest time. */
+/* Returns the node's session slot or, if it has none, the slot with the oldest last request. */
 static struct session *place_of(struct kl__relay_out *o, uint16_t node) {
     struct session *found = o->sessions;
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS && found->node != node; s++) {
@@ -167,6 +172,7 @@ static struct session *place_of(struct kl__relay_out *o, uint16_t node) {
     return found;
 }
 
+/* Writes the response: the current monotonic time, followed by up to PIECE_BYTES from the session's queue. */
 static void take_piece(struct session *s, struct kl_buf *answer) {
     size_t n = KL_MIN(queued(s), PIECE_BYTES);
     kl_buf_le64(answer, (uint64_t)kl_clock_mono_ns());
@@ -185,10 +191,11 @@ static void take_piece(struct session *s, struct kl_buf *answer) {
     }
 }
 
-/* With the lock. */
+/* Continues the initial copy if necessary, then waits up to KL__RELAY_POLL_MS for records. The caller holds the
+ * lock. */
 static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_t id) {
     int64_t end_ms = (s->asked_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
-    bool was_whole = s->whole; /* kl__relay_await_copies resets it to get a new request */
+    bool was_whole = s->whole; /* kl__relay_await_copies resets copy_done to make the follower send a new request */
     if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
         copy_more(o, s);
     }
@@ -200,6 +207,8 @@ static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_
     s->waits = s->waits && s->id != id;
 }
 
+/* Handles a follower's request, starting a new session on the first one. Returns KL_E_NOT_LEADER if the session has
+ * ended. */
 static enum kl_rc answer_follower(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl__relay_out *o = ctx;
@@ -237,7 +246,7 @@ static enum kl_rc answer_follower(
     return goes_on ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "it does not lead, or this server was too slow");
 }
 
-/* ---- the lead ---- */
+/* ---- leadership changes ---- */
 
 void kl__relay_lead(struct kl_engine *e, uint64_t term) {
     struct kl__relay_out *o = e->relay_out;
@@ -321,7 +330,7 @@ void kl__relay_drain(struct kl_engine *e) {
         kl__relay_wait_ms(&o->changed, &o->lock, 1);
     }
     o->leads = false;
-    for (size_t i = 0; i < SESSIONS; i++) { /* open questions would hold up the end */
+    for (size_t i = 0; i < SESSIONS; i++) { /* open requests would delay the shutdown */
         end_session(&o->sessions[i]);
     }
     pthread_mutex_unlock(&o->lock);

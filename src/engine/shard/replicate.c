@@ -1,14 +1,14 @@
-/* Commits in a cluster: an entry of its log first, then the store, which has no log of its own. On the writer, the only
- * one. */
+/* Commits in a cluster. A commit is first appended to the Raft log, and then written to the store, which has no
+ * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
 #include "engine/shard/writer.h"
 
 #include <signal.h>
 #include <time.h>
 #include <unistd.h>
 
-#define FULL_DISK_MS 200              /* between two attempts */
-#define ENTRY_MAX ((size_t)1 << 30)   /* the members take no larger one (cluster/frame.c) */
-#define SMALL_ENTRY ((size_t)1 << 20) /* fits into the reserve of every member's log */
+#define FULL_DISK_MS 200              /* delay between attempts while the disk is full */
+#define ENTRY_MAX ((size_t)1 << 30)   /* largest log entry that the members accept (cluster/frame.c) */
+#define SMALL_ENTRY ((size_t)1 << 20) /* an entry up to this size fits in the reserved log space of every member */
 
 enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err) {
     return e->cluster != NULL ? kl_cluster_check_room(e->cluster, KL_ROOM_AMPLE, err)
@@ -36,17 +36,18 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->o.store, entry.len, err) : rc;
     rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
     kl_buf_deinit(&entry);
-    if (rc == KL_E_COMMIT_UNKNOWN) { /* what comes next might rest on it: nothing does, until the log has told */
+    if (rc == KL_E_COMMIT_UNKNOWN) {
+        /* later writes could depend on this one, so reject them until the log shows its outcome */
         e->follows = true;
     }
     return rc;
 }
 
-/* What the cluster has committed has to come into the store, so a full disk is waited for. */
+/* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
     while ((rc = kl_commit_log_apply(e->log, &e->applied, commits, n, err)) == KL_E_DISK_FULL && !e->stopping) {
-        kl__spend_reserve(e); /* timers wait for this thread */
+        kl__spend_reserve(e); /* called here because timers cannot fire while this thread is blocked */
         nanosleep(&(struct timespec){.tv_nsec = FULL_DISK_MS * 1000000}, NULL);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
@@ -55,7 +56,8 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     return rc;
 }
 
-/* Rows of STREAM tables are in no entry. To a scan 0 would mean no bound. */
+/* Rows of STREAM tables are not in the log, so they have their own cursor. It is at least 1, because a scan treats 0 as
+ * no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     return e->cluster == NULL        ? kl_snowflake_next(e->o.ids)
            : type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->stream_seq, 1)
@@ -72,11 +74,12 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         kl_cluster_applied(e->cluster, e->applied);
         return KL_OK;
     }
-    /* The others have it. Nothing may follow it here; a restart takes it from the log. */
+    /* The other nodes have the entry. This node must not apply any later one; a restart replays the entry from the
+     * log. */
     const struct kl_err why = *err;
     e->broken = true;
     e->follows = true;
-    if (rc != KL_E_DISK_FULL) { /* else the server is stopping */
+    if (rc != KL_E_DISK_FULL) { /* KL_E_DISK_FULL means that the server is already stopping */
         kl__leave_cluster(e, &why);
     }
     return kl_fail(
@@ -89,7 +92,7 @@ void kl__leave_cluster(struct kl_engine *e, const struct kl_err *why) {
     kill(getpid(), SIGTERM);
 }
 
-/* ---- who leads ---- */
+/* ---- errors on followers ---- */
 
 enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err) {
     struct kl_cluster_state s = {0};

@@ -1,10 +1,11 @@
-/* See sequence.h. */
+/* Counters for SERIAL and identity columns. See sequence.h. */
 #include "engine/shard/sequence.h"
 
 #include <stdlib.h>
 
 #define RECORD_BYTES 17
-#define UNUSED_NS (INT64_C(600) * 1000000000) /* far longer than a writer takes from a statement to its commit */
+/* idle time before a counter is freed; far longer than the time from a statement to its commit */
+#define UNUSED_NS (INT64_C(600) * 1000000000)
 
 struct position {
     int64_t value;
@@ -13,21 +14,21 @@ struct position {
 
 struct kl__counter {
     _Atomic unsigned holders;
-    /* guarded by the lock */
+    /* The next three fields are protected by the registry's lock. */
     struct position at;
-    int64_t first_id; /* the engine's when it was read: under another one it is read again */
+    int64_t first_id; /* engine->first_id when the counter was loaded; the counter is reloaded if that changes */
     int64_t used_ns;
-    /* fixed */
+    /* The remaining fields are immutable. */
     uint16_t shard;
     uint32_t table, column;
     int64_t since_us;
     size_t key_len;
-    char key[]; /* of its record */
+    char key[]; /* store key of the counter's record */
 };
 
 struct kl__counters {
-    pthread_mutex_t lock; /* a leaf, but for reads of the store */
-    struct kl_map map;    /* key of the record | since_us -> struct kl__counter */
+    pthread_mutex_t lock; /* leaf lock, except that the store is read while it is held */
+    struct kl_map map;    /* record key | since_us -> struct kl__counter */
 };
 
 struct kl__counters *kl__counters_new(void) {
@@ -89,7 +90,7 @@ static void put_record(struct kl_batch *b, const struct kl__counter *c, struct p
     kl_batch_put(b, KL_CF_IDX, key_of(c), kl_buf_view(&record));
 }
 
-/* False: it is from before a RESTART. */
+/* Parses a stored record into *ret. Returns false if the record is malformed or predates a RESTART. */
 static bool read_record(const struct kl__counter *c, struct kl_slice record, struct position *ret) {
     struct kl_reader r;
     kl_reader_init(&r, record);
@@ -101,7 +102,8 @@ static bool read_record(const struct kl__counter *c, struct kl_slice record, str
     return true;
 }
 
-/* Whether the transaction has restarted the counter. Then it counts in its batch, where savepoints take that back. */
+/* Returns true, with the position in *ret, if the transaction has restarted the counter. The position is then kept in
+ * the transaction's batch, so that rolling back to a savepoint undoes the restart. */
 static bool read_own(const struct kl__counter *c, struct kl_batch *own, struct position *ret) {
     struct kl_buf record = {0};
     bool has = own != NULL && kl_batch_has(own, KL_CF_IDX, key_of(c)) &&
@@ -140,7 +142,8 @@ static void hold(struct kl__held_counters *held, struct kl__counter *c) {
     c->holders++;
 }
 
-/* Under the lock. */
+/* Finds or creates the counter, loads it from the store if it is stale, and adds it to *held. The caller holds the
+ * lock. */
 static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl__held_counters *held,
     struct kl__counter **ret, struct kl_err *err) {
     const struct kl_sequence *s = &ref->column->def.sequence;
@@ -183,7 +186,7 @@ static enum kl_rc advance(const struct kl_column *column, struct position *at, s
     return KL_OK;
 }
 
-/* to NULL: one step on. ret: where it stands then. */
+/* Sets the counter to *to, or advances it by one step if `to` is NULL. Stores the new value in *ret. */
 static enum kl_rc move(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, const struct position *to, int64_t *ret, struct kl_err *err) {
     struct kl__counter *c;

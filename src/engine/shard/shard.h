@@ -1,5 +1,5 @@
-/* The ground of the engine: what it is started with, whom it tells of changes, and how work reaches a shard's writer or
- * the query pool. */
+/* The base layer of the engine: its options, the listener that is notified of changes, and functions that post work to
+ * a shard's writer thread or to the query pool. */
 #ifndef KL_ENGINE_SHARD_SHARD_H
 #define KL_ENGINE_SHARD_SHARD_H
 
@@ -12,8 +12,8 @@
 struct kl_engine;
 struct kl_engine_loop;
 
-/* ---- whom it tells ---- */
-/* Rows of a partition that moved from the hot store to a storage: up to last_seq none is left there. */
+/* ---- listener and options ---- */
+/* Describes rows of a partition that were archived. No rows with a _seq up to last_seq remain in the hot store. */
 struct kl_flushed {
     struct kl_table *table;
     struct kl_slice user; /* partition owner; empty for SHARED */
@@ -21,61 +21,66 @@ struct kl_flushed {
     int64_t last_seq;
 };
 struct kl_shard_call;
-/* All on the writer thread of the shard concerned, after the commit, in commit order. Must not block. */
+/* Callbacks that report changes. Unless noted, they run on the writer thread of the affected shard, after the commit
+ * and in commit order. They must not block. */
 struct kl_engine_listener {
     void *ctx;
     void (*committed)(void *ctx, unsigned writer, const struct kl_change *changes, size_t n);
-    /* Before the commit: whether anybody wants to know of changes of this partition. If not, those up to the commit may
-     * come without old_row. NULL: always. */
+    /* Called before the commit. Returns whether the partition has subscribers. If it returns false, changes up to that
+     * commit may lack old_row. A NULL callback counts as true. */
     bool (*listens)(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
-    /* The same before a commit of very many rows: whether each has to be told. If not, there is one KL_CHANGE_MANY for
-     * the partition. NULL: always. */
+    /* Called before a commit of very many rows. Returns whether each row must be reported individually. If it returns
+     * false, the partition gets a single KL_CHANGE_MANY. A NULL callback counts as true. */
     bool (*wants_each)(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
-    /* A table was dropped (table NULL) or has a new version, since `seq`: rows with a higher _seq are of the new one.
-     * Called on every writer after the catalog published it, before any later change of it. */
+    /* Called when a table is dropped (table is NULL) or gets a new version. Rows with a _seq above `seq` use the new
+     * version. Runs on every writer thread after the catalog has published the change, and before any later change to
+     * the table is reported. */
     void (*table_changed)(void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq);
-    /* any thread: rows of system.live into visit; KILL LIVE QUERY (KL_E_NOT_FOUND) */
+    /* live_rows passes each row of system.live to visit. live_kill implements KILL LIVE QUERY and returns
+     * KL_E_NOT_FOUND for an unknown id. Any thread. */
     enum kl_rc (*live_rows)(
         void *ctx, enum kl_rc (*visit)(void *vctx, const struct kl_val *vals), void *vctx, struct kl_err *err);
     enum kl_rc (*live_kill)(void *ctx, struct kl_slice live_id, struct kl_err *err);
-    /* any thread: a user was dropped or changed role; end what it holds */
+    /* Called when a user is dropped or gets another role, so that the user's subscriptions can be closed. Any
+     * thread. */
     void (*user_changed)(void *ctx, struct kl_slice user);
-    /* a thread of jobs, after the commit; what it names is borrowed for the call */
+    /* Called on a job thread after archived rows have been committed. The data in *f is valid only during the call. */
     void (*flushed)(void *ctx, const struct kl_flushed *f);
 };
 
-/* One line of the server's log; empty: not known. */
+/* One line of the server log. Fields are empty if unknown. */
 struct kl_log_line {
     struct kl_slice timestamp, level, thread, target, message;
 };
-/* This node, for system.cluster. */
+/* Information about this node, for system.cluster. */
 struct kl_engine_node {
     char api_addr[320];
     char hostname[256], os[66], arch[66], uptime[64];
     int64_t uptime_s, started_us;
-    uint64_t memory_bytes, total_memory_bytes; /* of the process, of the machine */
+    uint64_t memory_bytes, total_memory_bytes; /* memory used by the process, and total memory of the machine */
     uint64_t websockets;
     double cpu_percent;
 };
 
 struct kl_setting {
     const char *name, *value, *default_value, *description, *category;
-    const char *variable; /* of the environment; "": none */
+    const char *variable; /* name of the environment variable, or "" if there is none */
 };
 
-/* Facts of the server that system.stats, system.settings, system.server_logs and system.cluster show. Each may be NULL.
- * Any thread. */
+/* Server information for system.stats, system.settings, system.server_logs and system.cluster. Each callback may be
+ * NULL and may be called on any thread. */
 struct kl_engine_facts {
     void *ctx;
     uint32_t node_id;
-    const char *cluster_id; /* NULL: it is in none */
-    /* lines of the log file, oldest first; texts are borrowed for the call */
+    const char *cluster_id; /* NULL if the server is not in a cluster */
+    /* Visits the lines of the log file, oldest first. The strings are valid only during each call to visit. */
     enum kl_rc (*logs)(
         void *ctx, enum kl_rc (*visit)(void *vctx, const struct kl_log_line *line), void *vctx, struct kl_err *err);
     void (*node)(void *ctx, struct kl_engine_node *ret);
     enum kl_rc (*settings)(void *ctx, enum kl_rc (*visit)(void *vctx, const struct kl_setting *s), void *vctx);
     enum kl_rc (*stats)(void *ctx, enum kl_rc (*visit)(void *vctx, const char *name, const char *value), void *vctx);
-    /* since the start: of requests, and of events of live queries from the commit to the socket */
+    /* Returns latency histograms since startup: one for requests, and one for live query events, measured from the
+     * commit to the socket. */
     void (*durations)(void *ctx, struct kl_histogram_sum *ret_requests, struct kl_histogram_sum *ret_events);
 };
 
@@ -83,58 +88,62 @@ enum kl_log_requests { KL_LOG_REQUESTS_NONE, KL_LOG_REQUESTS_FAILED, KL_LOG_REQU
 
 struct kl_signup_options {
     bool allow_signup, allow_anonymous;
-    bool confirm_email;          /* a sign-up counts once its mail is answered */
-    uint32_t mail_token_minutes; /* how long the token of a mail is good */
+    bool confirm_email;          /* a sign-up takes effect only after its email address is confirmed */
+    uint32_t mail_token_minutes; /* lifetime of tokens sent by email */
 };
-/* Default storage quotas of the role user (engine/quota/). */
+/* Default storage quotas for accounts with the role "user" (engine/quota/). */
 struct kl_quota_options {
-    uint64_t user_bytes;      /* of accounts that did not sign up; 0: no limit */
-    uint64_t signup_bytes;    /* 0: no limit */
-    uint64_t anonymous_bytes; /* applies if it is lower than signup_bytes; 0: the same */
+    uint64_t user_bytes;      /* quota for accounts that were not created by sign-up; 0 means no limit */
+    uint64_t signup_bytes;    /* quota for accounts created by sign-up; 0 means no limit */
+    uint64_t anonymous_bytes; /* quota for anonymous accounts if lower than signup_bytes; 0 means signup_bytes */
 };
-/* Durable streams (engine/durable/). */
+/* Limits and defaults for durable streams (engine/durable/). */
 struct kl_durable_options {
     uint64_t max_append_bytes, max_stream_bytes, max_user_bytes;
     uint32_t max_user_streams, max_user_readers;
-    uint32_t default_ttl_s; /* of a stream that names no lifetime; 0: for ever */
-    uint32_t long_poll_s;   /* until a reader hears that nothing has come */
+    uint32_t default_ttl_s; /* lifetime of streams that do not specify one; 0 means unlimited */
+    uint32_t long_poll_s;   /* how long a long poll waits for data before it returns an empty response */
 };
 struct kl_engine_options {
     struct kl_store *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_snowflake *ids;
-    bool sync;              /* durability: synced commits */
-    bool follows;           /* it only writes what kl_engine_follow brings */
-    unsigned writers;       /* 0: one for every four cores */
-    unsigned query_threads; /* 0: one per core */
-    unsigned job_threads;   /* background jobs that run at once; 0: 2 */
-    unsigned job_retries;   /* of one that fails for a reason that may pass */
-    int64_t job_pause_ms;   /* before the first retry; four times as long before each further one */
+    bool sync;              /* sync each commit to disk */
+    bool follows;           /* start as a follower, which writes only the changes passed to kl_engine_follow */
+    unsigned writers;       /* number of writer threads; 0 means one per four cores */
+    unsigned query_threads; /* number of query pool threads; 0 means one per core */
+    unsigned job_threads;   /* maximum number of concurrent background jobs; 0 means 2 */
+    unsigned job_retries;   /* number of retries for a job that fails with a transient error */
+    int64_t job_pause_ms;   /* delay before a job's first retry; quadruples with each further retry */
     enum kl_executor executor;
-    uint64_t random_ways;      /* for tests: the seed of kl_eval_pick; 0: none */
-    size_t query_memory_bytes; /* of one DuckDB instance */
-    const char *data_dir;      /* which no backup is made in; NULL: there are no backups */
-    const char *backups_dir;   /* where relative paths of backups begin; NULL or empty: beside data_dir */
+    uint64_t random_ways;      /* seed for the random choices of kl_eval_pick in tests; 0 disables them */
+    size_t query_memory_bytes; /* memory limit of each DuckDB instance */
+    const char *data_dir;      /* data directory, in which backups are not allowed; NULL disables backups */
+    const char *backups_dir;   /* base directory for relative backup paths; if NULL or empty, it is next to data_dir */
     const char *temp_dir;
-    const char *storage_dir; /* folder of the storage `local`; NULL: it has none */
-    const char *cache_dir;   /* for files of other storages that are read again and again; NULL: those cannot be read */
-    uint64_t cache_dir_bytes;       /* that it may hold */
-    const char *exports_dir;        /* for EXPORT USER DATA; NULL: there is none */
-    uint32_t export_days;           /* exports are kept that long */
-    uint32_t deletion_grace_days;   /* after DROP USER, until everything goes; 0: at once */
-    const char *credentials_secret; /* encrypts those of storages; NULL or empty: there can be no remote ones */
-    int64_t remote_connect_timeout_ms, remote_stall_timeout_ms; /* of remote storages; 0: blob/'s defaults */
-    int64_t statement_timeout_ms;                               /* 0: none */
-    int64_t transaction_idle_ms;                   /* of one that outlives its request, until it is rolled back */
-    unsigned max_open_transactions;                /* the same, of one user */
-    int64_t transaction_timeout_ms;                /* of one that writes, since it holds up its writer; 0: none */
-    int64_t slow_statement_ms;                     /* statements that took this long are logged; 0: none */
-    enum kl_log_requests log_requests;             /* which requests are logged */
-    uint32_t topic_visibility_s;                   /* of new topics that do not say; 0: 60 */
-    bool dba_stats;                                /* samples of system.stats go into dba.stats */
-    uint32_t dba_stats_days;                       /* and are kept that long; 0: for ever */
-    uint64_t default_query_limit, max_query_limit; /* 0: off */
+    const char *storage_dir; /* directory of the storage named `local`, or NULL if it has none */
+    /* cache directory for frequently read files of other storages; if NULL, those files cannot be read */
+    const char *cache_dir;
+    uint64_t cache_dir_bytes;     /* size limit of cache_dir */
+    const char *exports_dir;      /* output directory of EXPORT USER DATA, or NULL if there is none */
+    uint32_t export_days;         /* retention period of exports */
+    uint32_t deletion_grace_days; /* delay between DROP USER and the erasure of the user's data; 0 means immediately */
+    /* secret that encrypts storage credentials; NULL or empty disables remote storages */
+    const char *credentials_secret;
+    /* Timeouts for remote storages; 0 selects the defaults of blob/. */
+    int64_t remote_connect_timeout_ms, remote_stall_timeout_ms;
+    int64_t statement_timeout_ms;   /* 0 disables the timeout */
+    int64_t transaction_idle_ms;    /* idle time after which a transaction that spans several requests is rolled back */
+    unsigned max_open_transactions; /* per-user limit on transactions that span several requests */
+    /* time limit for write transactions, which delay their writer thread; 0 disables it */
+    int64_t transaction_timeout_ms;
+    int64_t slow_statement_ms;         /* statements that take at least this long are logged; 0 disables the log */
+    enum kl_log_requests log_requests; /* which requests are logged */
+    uint32_t topic_visibility_s;       /* default visibility timeout of new topics; 0 means 60 */
+    bool dba_stats;                    /* store samples of system.stats in dba.stats */
+    uint32_t dba_stats_days;           /* retention period of the samples in dba.stats; 0 means unlimited */
+    uint64_t default_query_limit, max_query_limit; /* default and maximum row limit of a query; 0 disables each */
     size_t max_sql_bytes;
     uint32_t max_params;
     size_t max_param_bytes;
@@ -142,53 +151,70 @@ struct kl_engine_options {
     struct kl_signup_options signup;
     struct kl_quota_options quotas;
     struct kl_durable_options durable;
-    struct kl_slice root_password; /* his first one, unless he has one; empty: he gets none. Outlives the engine */
-    struct kl_file_rules files;    /* its texts outlive the engine */
-    uint32_t stream_max_rows;      /* of one STREAM partition without MAX_BUFFER */
-    size_t stream_max_bytes;       /* of all STREAM partitions */
-    size_t row_cache_bytes;        /* rows read by primary key, all loops together; 0: none are kept */
-    size_t resident_bytes;         /* rows of partitions that are scanned often; 0: none are kept */
-    size_t vector_index_bytes;     /* vector indexes in memory; 0: all rows are measured */
-    size_t cold_cache_bytes;       /* archived rows that were read; 0: none are kept */
-    size_t plan_cache_entries;     /* of each loop and query thread; 0: 1000 */
-    int64_t flush_check_ms;        /* between looks for tables that their FLUSH_POLICY says to flush; 0: none */
-    uint32_t flush_rows, flush_interval_s; /* of tables without a FLUSH_POLICY; 0: does not matter */
-    uint32_t deleted_retention_hours;      /* of tables that do not say; 0: 168 */
-    struct kl_engine_listener listener;    /* may be zero */
-    struct kl_engine_facts facts;          /* may be zero */
+    /* Initial password of root, used only if root has none. If empty, no password is set. Must outlive the engine. */
+    struct kl_slice root_password;
+    struct kl_file_rules files; /* rules for uploaded files; their strings must outlive the engine */
+    uint32_t stream_max_rows;   /* row limit of a STREAM partition whose table has no MAX_BUFFER */
+    size_t stream_max_bytes;    /* memory limit for all STREAM partitions together */
+    size_t row_cache_bytes;     /* total size of the event loops' caches of rows read by primary key; 0 disables them */
+    size_t resident_bytes;      /* size of the cache of frequently scanned partitions; 0 disables it */
+    size_t vector_index_bytes;  /* memory for vector indexes; if 0, searches compute the distance to every row */
+    size_t cold_cache_bytes;    /* size of the cache of archived rows; 0 disables it */
+    size_t plan_cache_entries;  /* plan cache capacity of each event loop and query thread; 0 means 1000 */
+    /* interval between checks for tables that are due under their FLUSH_POLICY; 0 disables them */
+    int64_t flush_check_ms;
+    uint32_t flush_rows, flush_interval_s; /* flush thresholds for tables without a FLUSH_POLICY; 0 disables each */
+    uint32_t deleted_retention_hours;      /* default retention period of deleted rows; 0 means 168 */
+    struct kl_engine_listener listener;    /* may be all zeros */
+    struct kl_engine_facts facts;          /* may be all zeros */
 };
 
-/* ---- what it consists of ---- */
+/* ---- accessors and task submission ---- */
+/* Returns the number of writer threads. */
 unsigned kl_engine_writers(struct kl_engine *e);
+/* Returns the index of the writer thread that owns the shard. */
 unsigned kl_engine_writer_of(struct kl_engine *e, uint16_t shard);
+/* Returns the engine's catalog. */
 struct kl_catalog *kl_engine_catalog(struct kl_engine *e);
+/* Returns the engine's hot store. */
 struct kl_store *kl_engine_store(struct kl_engine *e);
+/* Returns the engine's generator of ids and _seq values. */
 struct kl_snowflake *kl_engine_ids(struct kl_engine *e);
-/* For who reads rows of the table now: none that was committed has a higher _seq, and all that come later do. In a
- * cluster also those of another server, whose clock may be behind. */
+/* Returns a cursor for a read that starts now on a table of the given type. No committed row has a higher _seq, and
+ * every row committed later does. In a cluster, this also holds for rows written later by a node whose clock is
+ * behind. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type);
+/* Returns the number of shards that hold user partitions. */
 unsigned kl_engine_user_shards(struct kl_engine *e);
+/* Returns the rules for uploaded files. */
 const struct kl_file_rules *kl_engine_file_rules(const struct kl_engine *e);
-/* Per-loop state (plan cache, scratch); made before the loop runs, used only on it. */
+/* Creates the engine's state for an event loop (plan cache and scratch memory). Call before the loop runs, and use the
+ * result only on that loop. */
 struct kl_engine_loop *kl_engine_loop_new(struct kl_engine *e, struct kl_loop *loop);
+/* Frees an event loop's state. Accepts NULL. */
 void kl_engine_loop_free(struct kl_engine_loop *l);
-/* A function on the shard's writer thread, between two batches: everything acknowledged before is visible, nothing
- * else. */
+/* A callback that runs on a shard's writer thread between two batches. It sees all acknowledged writes and no
+ * uncommitted ones. */
 struct kl_shard_call {
-    struct kl_task task; /* the engine's */
+    struct kl_task task; /* set by the engine */
     uint16_t shard;
     void (*run)(struct kl_shard_call *c);
 };
+/* Posts the call to its shard's writer thread. *c must remain valid until it has run. Returns KL_E_OVERLOADED if the
+ * mailbox is full, or KL_E_SHUTTING_DOWN. */
 enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) KL_MUST_CHECK;
-/* Same, never refused: for ending things. */
+/* Posts the call like kl_engine_call, but is never rejected. Use it for cleanup. */
 void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c);
-/* Same, but the batch under way is not committed first: frequent calls would cost a sync each. */
+/* Posts the call like kl_engine_call_always, but does not commit the current batch before running it. This avoids one
+ * sync per call when calls are frequent. */
 void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c);
-/* The query pool, for snapshot reads. KL_E_OVERLOADED, KL_E_SHUTTING_DOWN. */
+/* Posts a task to the query pool, which runs snapshot reads. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if the task
+ * is rejected. */
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;
-/* Same, for a user's work that its poster bounds itself: never refused. Users take turns. */
+/* Posts a user's task to the query pool, where users take turns. The task is never rejected, so the caller must limit
+ * how many it posts. */
 void kl_engine_pool_post_for(struct kl_engine *e, struct kl_turn *t, struct kl_slice user);
-/* Commands that wait for a writer now. Not once kl_engine_stop has begun. */
+/* Returns the number of tasks queued for a writer thread. Must not be called after kl_engine_stop has begun. */
 size_t kl_engine_writer_queue(struct kl_engine *e, unsigned writer);
 
 #endif

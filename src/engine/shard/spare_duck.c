@@ -1,4 +1,4 @@
-/* The spare instance of DuckDB: see spare_duck.h. */
+/* The spare DuckDB instance. See spare_duck.h. */
 #include "engine/shard/spare_duck.h"
 
 #include <stdlib.h>
@@ -18,7 +18,8 @@ void kl__spare_duck_give(struct kl_engine *e, struct kl_duck *d) {
     kl_duck_free(d != NULL ? atomic_exchange(&e->spare_duck, d) : NULL);
 }
 
-/* After a failure nobody tries again here: the statement that needs an instance says what is wrong. */
+/* Creates the spare instance on the background thread. A failure is not retried here; the next statement that needs an
+ * instance reports the error. */
 static void make_spare(struct kl_task *task) {
     struct making *m = KL_CONTAINER_OF(task, struct making, task);
     struct kl_engine *e = m->engine;

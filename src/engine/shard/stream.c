@@ -1,36 +1,37 @@
-/* STREAM partitions: rows in memory that expire.
+/* STREAM partitions, which hold expiring rows in memory.
  *
- * One partition a (table, user): a ring of encoded rows in _seq order. All rows of a table live equally long, so they
- * expire in ring order and only the first can be due; a heap of partitions by the deadline of their first row gives the
- * next moment at which anything happens. A table with a primary key keeps the newest row of each key: the one that it
- * replaces, like a row that is deleted, leaves an empty entry in the ring.
+ * There is one partition per table and user, stored as a ring buffer of encoded rows in _seq order. All rows of a table
+ * have the same TTL, so they expire in ring order. A min-heap of partitions, ordered by the deadline of their first
+ * row, yields the next expiry time. A table with a primary key keeps only the newest row for each key. A replaced or
+ * deleted row leaves an empty entry in the ring.
  *
- * The shard's writer alone changes a partition; others read under the lock and copy. A row past its deadline is
- * invisible at once, the sweep that removes it and tells the listener follows within a millisecond. Bounds: rows of a
- * partition, bytes of the whole server; past them the oldest rows go as if they had expired.
+ * Only the shard's writer thread modifies a partition; other threads copy rows while holding the lock. A row is
+ * invisible as soon as its deadline passes. The sweep that removes it and notifies the listener follows within a
+ * millisecond. The number of rows is limited per partition, and memory is limited per server. When a limit is exceeded,
+ * the oldest rows are evicted as if they had expired.
  *
- * A shared stream is one partition without a user. Its rows remember who wrote them, and the bounds are those of each
- * writer's share: room is made among his own rows, so nobody pushes out another's.
+ * A shared stream is a single partition without a user. Each row records its author, and the limits apply to each
+ * author's share. A write evicts only rows of its own author, so it cannot push out another user's rows.
  *
- * Every user is guaranteed a part of the memory. Within it a write is accepted even if the memory is full, and rows of
- * the largest holders are evicted afterwards (stream_evict.c).
+ * Every user is guaranteed a fraction of the memory. A write within that fraction is accepted even if the memory is
+ * full, and rows of the largest holders are evicted afterwards (stream_evict.c).
  *
- * In a cluster the leader does all this, and the others do as it says: stream_relay.c. */
+ * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
 #include "engine/shard/stream.h"
 #include "base/format.h"
 
 #include <stdlib.h>
 
-#define GAPS_MIN 64 /* so many empty entries are nothing to tidy up for */
-/* The share of a user in a shared stream is small, since every reader looks at all rows. */
-#define GUARDED_ROWS 1000   /* unless the table says otherwise */
-#define GUARDED_PARTS 64    /* a user may hold one such part of the memory of all streams */
-#define GUARANTEED_PARTS 16 /* a user may always hold one such part of the memory of all streams */
-#define EXCESS_PARTS 8      /* until the eviction has caught up, the memory may be exceeded by one such part */
+#define GAPS_MIN 64 /* a ring with this few empty entries is not worth compacting */
+/* Each user's share of a shared stream is small, because every reader scans all rows. */
+#define GUARDED_ROWS 1000   /* row limit per user subject to policies, unless the table sets MAX_BUFFER */
+#define GUARDED_PARTS 64    /* a user subject to policies may hold 1/N of stream_max_bytes in a shared stream */
+#define GUARANTEED_PARTS 16 /* every user is guaranteed 1/N of stream_max_bytes */
+#define EXCESS_PARTS 8      /* stream_max_bytes may be exceeded by 1/N until eviction catches up */
 
 struct share {
     uint64_t rows, bytes;
-    int64_t from_seq; /* none of the rows is older */
+    int64_t from_seq; /* lower bound for the _seq of the author's rows */
 };
 
 struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
@@ -39,7 +40,7 @@ struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
     s->shard = shard;
     pthread_rwlock_init(&s->lock, NULL);
     kl_map_init(&s->parts);
-    s->gc_horizon = kl_snowflake_next(e->o.ids); /* whatever was before this start is gone */
+    s->gc_horizon = kl_snowflake_next(e->o.ids); /* all rows from before this startup are lost */
     return s;
 }
 
@@ -77,7 +78,7 @@ void kl__streams_free(struct kl__streams *s) {
     free(s);
 }
 
-/* ---- the heap: earliest first row on top ---- */
+/* ---- the expiry heap, ordered by the deadline of each partition's first row ---- */
 
 static int64_t part_due(struct kl__ring *p) { return p->count > 0 ? kl__ring_at(p, 0)->deadline_ns : INT64_MAX; }
 
@@ -89,6 +90,7 @@ static void heap_swap(struct kl__streams *s, size_t a, size_t b) {
     s->heap[b]->heap_at = b;
 }
 
+/* Restores the heap order after the deadline at position i has changed. */
 static void heap_fix(struct kl__streams *s, size_t i) {
     while (i > 0 && part_due(s->heap[i]) < part_due(s->heap[(i - 1) / 2])) {
         heap_swap(s, i, (i - 1) / 2);
@@ -141,7 +143,7 @@ struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_
     return kl_map_get(&s->parts, part_key(table, user, key));
 }
 
-/* Under the write lock. */
+/* Finds or creates the partition, and sets its table version to t. The caller holds the write lock. */
 static struct kl__ring *part_make(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
     char key[4 + KL_USER_ID_MAX];
     struct kl__ring *p = kl__ring_find(s, t->id, user);
@@ -172,7 +174,7 @@ uint64_t kl__stream_held(const struct kl__streams *s, struct kl_slice user) {
     return h != NULL ? h->bytes : 0;
 }
 
-/* Adds to what a user holds; a negative number is in two's complement. Under the write lock. */
+/* Adds `bytes` to a user's memory usage. Pass a two's complement value to subtract. The caller holds the write lock. */
 static void count_held(struct kl__streams *s, struct kl_slice user, uint64_t bytes) {
     struct kl__stream_holder *h = kl_map_get(&s->holders, user);
     if (h == NULL) {
@@ -185,7 +187,8 @@ static void count_held(struct kl__streams *s, struct kl_slice user, uint64_t byt
     }
 }
 
-/* Takes a partition out of the shard and out of all counters, without visiting its rows. Under the write lock. */
+/* Removes a partition from the shard and from all counters, without visiting its rows. The caller holds the write
+ * lock. */
 static void part_detach(struct kl__streams *s, struct kl__ring *p) {
     char key[4 + KL_USER_ID_MAX];
     const struct kl_map_entry *en;
@@ -247,6 +250,8 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
     *kl__ring_at(p, p->count - 1) = *row;
 }
 
+/* Adds a row to (sign 1) or subtracts it from (sign -1) the usage of the server, the partition, the user and the
+ * author's share. */
 static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
     struct kl_engine *e = s->engine;
     uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->writer_len + sizeof(*r)));
@@ -271,13 +276,14 @@ static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl
     }
 }
 
-/* Tells that a row is gone. The tombstone is made here so that subscribers see what any other deletion looks like. */
+/* Records the deletion of a row. Builds a tombstone so that subscribers see the same event as for any other
+ * deletion. */
 static void tell_deleted(struct kl__writer *w, struct kl_change c, const struct kl__ring_row *r) {
     struct kl_row_head head;
     struct kl_slice bytes = kl_slice(r->bytes, r->len);
     kl_buf_clear(&w->row);
     if (kl_row_head(bytes, r->seq, &head) != KL_OK || kl_row_to_tombstone(bytes, &head, c.seq, &w->row) != KL_OK) {
-        return; /* the row is in our own memory: only corruption leads here, and there is no one to report it to */
+        return; /* only memory corruption can cause this, and there is no client to report it to */
     }
     c.op = KL_CHANGE_DELETE;
     c.prev_seq = r->seq;
@@ -286,7 +292,7 @@ static void tell_deleted(struct kl__writer *w, struct kl_change c, const struct 
     (void)kl__writer_change(w, &c, NULL);
 }
 
-/* It has expired, or makes room. */
+/* Records the deletion of an expired or evicted row, and relays it to the followers. */
 static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
     const struct kl_change c = {.table = p->table,
         .shard = s->shard,
@@ -298,7 +304,7 @@ static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ri
     }
 }
 
-/* Place of the first entry with this _seq or a higher one. */
+/* Returns the position of the first entry whose _seq is at least `seq`. */
 static size_t first_from(const struct kl__ring *p, int64_t seq) {
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
@@ -308,7 +314,7 @@ static size_t first_from(const struct kl__ring *p, int64_t seq) {
     return lo;
 }
 
-/* NULL: it is gone. */
+/* Returns the row with the given _seq, or NULL if it has been removed. */
 static struct kl__ring_row *find_row(struct kl__ring *p, int64_t seq) {
     size_t at = first_from(p, seq);
     struct kl__ring_row *r = at < p->count ? kl__ring_at(p, at) : NULL;
@@ -320,7 +326,7 @@ static struct kl__ring_row *find_key(struct kl__ring *p, struct kl_slice key) {
     return seq != NULL ? find_row(p, (int64_t)(intptr_t)seq) : NULL;
 }
 
-/* Empty entries would otherwise fill memory until they expire. */
+/* Compacts the ring by removing empty entries, which would otherwise use memory until they expire. */
 static void close_gaps(struct kl__ring *p) {
     size_t n = 0;
     for (size_t i = 0; i < p->count; i++) {
@@ -332,7 +338,7 @@ static void close_gaps(struct kl__ring *p) {
     p->gone = 0;
 }
 
-/* Under the write lock; the partition's place in the heap is left to the caller. */
+/* Removes a row from the partition. The caller holds the write lock, and must fix the partition's heap position. */
 static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_row *r) {
     p->gc_horizon = KL_MAX(p->gc_horizon, r->seq);
     count_row(s, p, r, -1);
@@ -361,14 +367,14 @@ static void drop_key(struct kl__streams *s, struct kl__ring *p, struct kl_slice 
     }
 }
 
-/* An update where the row takes the place of an older one, of the same statement or before it. Nothing else may fail
- * afterwards. */
+/* Records a change for each new row. The change is an update if the row replaces one with the same key, either in the
+ * partition or earlier in the statement. Nothing in the append may fail after this call. */
 static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct kl_change of,
     const struct kl__stream_rows *x, struct kl_err *err) {
     const struct kl__stream_row *rows = x->rows;
     size_t n = x->n;
     struct kl__ring *p = kl__ring_find(s, of.table->id, of.user);
-    struct kl_map newest; /* rows of the statement by key */
+    struct kl_map newest; /* primary key -> the statement's latest row with that key */
     enum kl_rc rc = KL_OK;
     kl_map_init(&newest);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
@@ -389,6 +395,7 @@ static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct 
     return rc;
 }
 
+/* Appends a copy of the row to the partition, removing any row with the same primary key. */
 static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl__stream_row *from) {
     struct kl__ring_row r = {.seq = from->seq,
         .deadline_ns = from->deadline_ns,
@@ -410,12 +417,12 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
     count_row(s, p, &r, 1);
 }
 
-/* ---- bounds ---- */
+/* ---- limits ---- */
 
-/* Of what one writer has in a partition. */
+/* The limits on one author's rows in a partition. */
 struct bounds {
     uint64_t rows, bytes;
-    uint64_t all_bytes; /* of the whole server, for this write */
+    uint64_t all_bytes; /* server-wide memory limit that applies to this write */
 };
 
 static uint64_t max_rows_of(const struct kl__streams *s, const struct kl__stream_rows *x) {
@@ -433,7 +440,7 @@ enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__
     return x->n > max_rows_of(s, x) ? fail_buffer(s, x, err) : KL_OK;
 }
 
-/* Returns the bounds for appending these rows, which have `bytes`. */
+/* Returns the limits for appending these rows, whose total size is `bytes`. */
 static struct bounds bounds_of(const struct kl__streams *s, const struct kl__stream_rows *x, uint64_t bytes) {
     const struct kl_engine *e = s->engine;
     struct kl_slice user = x->rows[0].writer.len > 0 ? x->rows[0].writer : x->scope.user;
@@ -444,7 +451,8 @@ static struct bounds bounds_of(const struct kl__streams *s, const struct kl__str
         .all_bytes = is_guaranteed ? all + all / EXCESS_PARTS : all};
 }
 
-/* A private partition has one writer, without a name. p: may be NULL. */
+/* Returns an author's usage in a partition. A private partition has a single author with an empty name. p may be
+ * NULL. */
 static struct share share_of(const struct kl__ring *p, struct kl_slice writer) {
     if (p != NULL && writer.len == 0) {
         return (struct share){.rows = p->count - p->gone, .bytes = p->bytes};
@@ -453,7 +461,7 @@ static struct share share_of(const struct kl__ring *p, struct kl_slice writer) {
     return found != NULL ? *found : (struct share){0};
 }
 
-/* The writer has one. */
+/* Returns the author's oldest row. The author must have at least one row in the partition. */
 static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice writer) {
     if (writer.len == 0) {
         return kl__ring_at(p, 0);
@@ -469,7 +477,8 @@ static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice writer
     KL_UNREACHABLE();
 }
 
-/* Refuses rows that can never fit into the writer's share, or into the memory that others leave. */
+/* Rejects rows that would not fit even if all of the author's existing rows were evicted, because of the share's limits
+ * or the memory that other users hold. */
 static enum kl_rc check_bounds(
     struct kl__streams *s, const struct kl__stream_rows *x, struct bounds most, uint64_t bytes, struct kl_err *err) {
     const struct kl_engine *e = s->engine;
@@ -495,7 +504,7 @@ static bool needs_room(const struct kl_engine *e, struct share own, struct bound
            (own.rows + rows > most.rows || own.bytes + bytes > most.bytes || e->stream_bytes + bytes > most.all_bytes);
 }
 
-/* Under the write lock. */
+/* Evicts the author's oldest row and records the deletion. The caller holds the write lock. */
 static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, struct kl_slice writer) {
     struct kl__ring_row *r = oldest_of(p, writer);
     tell_gone(s, w, p, r);
@@ -521,7 +530,7 @@ enum kl_rc kl__stream_append(
     }
     pthread_rwlock_wrlock(&s->lock);
     struct kl__ring *p = part_make(s, x->table, x->scope.user);
-    for (size_t i = 0; i < x->n; i++) { /* before room is made, so that nobody hears of them twice */
+    for (size_t i = 0; i < x->n; i++) { /* drop replaced rows before evicting, so that they are not reported twice */
         drop_key(s, p, x->rows[i].key);
     }
     while (needs_room(s->engine, share_of(p, writer), most, x->n, bytes)) {
@@ -605,7 +614,7 @@ void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const st
     part_detach(s, p);
     pthread_rwlock_unlock(&s->lock);
     free_later(s->engine, p);
-    (void)kl__writer_change(w, many, NULL); /* without bytes it cannot fail */
+    (void)kl__writer_change(w, many, NULL); /* cannot fail, because the change has no row bytes */
 }
 
 size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user) {
@@ -651,8 +660,8 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
             drop_first(s, p);
         }
         if (p->count == 0) {
-            /* Subscribers are told with p->table after the flush; the writer's changes hold no reference, so flush
-             * first. */
+            /* The recorded changes use p->table without holding a reference, so flush them to the subscribers before
+             * freeing the partition. */
             pthread_rwlock_unlock(&s->lock);
             kl__writer_flush(w);
             pthread_rwlock_wrlock(&s->lock);
@@ -665,7 +674,7 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
     return s->n_heap > 0 ? part_due(s->heap[0]) : INT64_MAX;
 }
 
-/* table 0: of every table; user empty: of every user. */
+/* Removes the partitions that match the table and the user. A table of 0 or an empty user matches all. */
 static void drop_parts(struct kl__streams *s, uint32_t table, struct kl_slice user) {
     struct kl_map_entry *en;
     struct kl__ring *removed = NULL;
@@ -699,7 +708,8 @@ void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct
             continue;
         }
         pthread_rwlock_wrlock(&s->lock);
-        struct kl__ring *p = part_make(s, t, KL_SLICE_NONE); /* changes name the catalog's table, which outlives it */
+        /* makes the changes refer to the catalog's table, which outlives p */
+        struct kl__ring *p = part_make(s, t, KL_SLICE_NONE);
         while (share_of(p, user).rows > 0) {
             evict_oldest(s, w, p, user);
         }
@@ -711,7 +721,7 @@ void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct
     }
 }
 
-/* The state of one kl__streams_evict. */
+/* The state of one call to kl__streams_evict. */
 struct eviction {
     struct kl__writer *w;
     uint64_t above, target;
@@ -722,7 +732,7 @@ static bool wants_more(const struct kl__streams *s, const struct eviction *x) {
     return x->rows_left > 0 && s->engine->stream_bytes > x->target;
 }
 
-/* Evicts rows of one user from a partition. `name` is borrowed only until the first row is gone. */
+/* Evicts rows of one user from a partition. `name` is copied first, because evicting a row may free it. */
 static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__ring *p, struct kl_slice name) {
     char copy[KL_USER_ID_MAX];
     KL_ASSERT(name.len <= sizeof(copy));
@@ -743,7 +753,8 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
         if (t == NULL) {
             continue;
         }
-        part_make(s, t, kl_slice(p->user, p->user_len)); /* changes name the catalog's table, which outlives p */
+        /* makes the changes refer to the catalog's table, which outlives p */
+        part_make(s, t, kl_slice(p->user, p->user_len));
         if (p->user_len > 0) {
             evict_user(s, &x, p, kl_slice(p->user, p->user_len));
         }
@@ -769,9 +780,9 @@ bool kl__streams_any(struct kl__streams *s, uint32_t table) {
     return any;
 }
 
-/* ---- changes that another server has made ---- */
+/* ---- changes replicated from the leader ---- */
 
-/* Under the write lock. */
+/* Appends rows and fixes the heap. Removes the partition if it is empty. The caller holds the write lock. */
 static void push_rows(struct kl__streams *s, struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
     for (size_t i = 0; i < n; i++) {
         push_row(s, p, &rows[i]);

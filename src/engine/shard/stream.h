@@ -1,75 +1,83 @@
-/* STREAM partitions from inside: what stream.c shares with stream_relay.c, which tells other servers of them. */
+/* Internals of STREAM partitions, shared by stream.c, stream_evict.c and stream_relay.c, which replicates the
+ * partitions to other nodes. */
 #ifndef KL_ENGINE_SHARD_STREAM_H
 #define KL_ENGINE_SHARD_STREAM_H
 
 #include "engine/shard/relay.h"
 
-#define KL__STREAM_STEP_ROWS 2000 /* that are removed one by one before other commands get their turn */
+#define KL__STREAM_STEP_ROWS 2000 /* maximum number of rows removed individually before other commands may run */
 
 struct kl__ring_row {
     int64_t seq, deadline_ns;
     uint32_t len;
     uint16_t key_len, writer_len;
-    char *bytes; /* the row, its encoded primary key, its writer. NULL: it is gone; never that of the first entry */
+    /* The encoded row, followed by its encoded primary key and its author. NULL if the row was removed, which is never
+     * the case for the first entry of a ring. */
+    char *bytes;
 };
+/* Returns the row's encoded primary key, which is empty if the table has none. */
 static inline struct kl_slice kl__ring_key(const struct kl__ring_row *r) {
     return kl_slice(r->bytes + r->len, r->key_len);
 }
+
+/* Returns the user who wrote the row. Empty unless the stream is shared. */
 static inline struct kl_slice kl__ring_writer(const struct kl__ring_row *r) {
     return kl_slice(r->bytes + r->len + r->key_len, r->writer_len);
 }
 
 struct kl__ring {
     uint32_t table_id;
-    struct kl_table *table; /* version of the newest row, for the bytes of tombstones; counted */
+    struct kl_table *table; /* table version of the newest row, needed for tombstones; holds a reference */
     char *user;
     size_t user_len;
-    struct kl__ring_row *rows;     /* ring of cap entries */
-    size_t cap, head, count, gone; /* entries; empty ones among them */
+    struct kl__ring_row *rows;     /* ring buffer of cap entries */
+    size_t cap, head, count, gone; /* count is the number of entries in use, of which n_removed are empty */
     struct kl_map keys;            /* encoded primary key -> _seq of its row */
-    struct kl_map shares;          /* of a shared stream: writer -> what he has in it (stream.c); owned */
-    uint64_t bytes;                /* of its rows, as counted against stream_max_bytes */
-    int64_t gc_horizon;            /* highest _seq that is gone */
-    size_t heap_at;                /* place in the heap */
-    struct kl__ring *next_removed; /* while it waits to be freed */
+    struct kl_map shares;          /* in a shared stream: author -> struct share (stream.c); owns the values */
+    uint64_t bytes;                /* memory used by the rows, as counted against stream_max_bytes */
+    int64_t gc_horizon;            /* highest _seq of any removed row */
+    size_t heap_at;                /* position in the expiry heap */
+    struct kl__ring *next_removed; /* next in the list of detached partitions that are waiting to be freed */
 };
 /* The memory of one user's rows in all partitions of a shard. */
 struct kl__stream_holder {
     uint64_t bytes;
 };
 
-/* Hears of each change that this server makes, on the writer. */
+/* Callbacks that report each change that this node makes to STREAM rows. They run on the writer thread. */
 struct kl__stream_listener {
     void (*rows)(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
     void (*gone)(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
-    void (*user)(struct kl__streams *s, struct kl_slice user); /* all of whose rows are gone */
+    void (*user)(struct kl__streams *s, struct kl_slice user); /* all partitions of the user were removed */
     void (*cleared)(struct kl__streams *s, const struct kl_change *many);
 };
 
 struct kl__streams {
     struct kl_engine *engine;
     uint16_t shard;
-    const struct kl__stream_listener *listener; /* writer; NULL unless this server leads a cluster */
+    const struct kl__stream_listener *listener; /* NULL unless this node is a cluster leader; writer thread only */
     pthread_rwlock_t lock;
-    struct kl_map parts;    /* table id u32 | user -> kl__ring; guarded by lock */
-    struct kl_map holders;  /* user -> struct kl__stream_holder, owned; guarded by lock */
-    struct kl__ring **heap; /* writer */
+    struct kl_map parts;    /* table id u32 | user -> kl__ring; protected by lock */
+    struct kl_map holders;  /* user -> struct kl__stream_holder, owned; protected by lock */
+    struct kl__ring **heap; /* min-heap of partitions by earliest deadline; writer thread only */
     size_t n_heap, cap_heap;
-    int64_t gc_horizon; /* of partitions that no longer exist; guarded by lock */
+    int64_t gc_horizon; /* gc_horizon for partitions that no longer exist; protected by lock */
 };
 
+/* Returns entry i of the ring, counting from the oldest. */
 static inline struct kl__ring_row *kl__ring_at(const struct kl__ring *p, size_t i) {
     return &p->rows[(p->head + i) % p->cap];
 }
 
-/* All on the writer. A partition is named as in a change: by its table, shard and user. */
+/* The functions below run on the writer thread. A struct kl_change identifies a partition by table, shard and user. */
 
 /* ---- stream.c: memory ---- */
 
-/* Returns the bytes of a user's rows in this shard. Other threads than the writer hold the lock. */
+/* Returns the bytes of a user's rows in this shard. Threads other than the writer thread must hold the lock. */
 uint64_t kl__stream_held(const struct kl__streams *s, struct kl_slice user);
-/* Evicts the oldest rows of the users who hold more than `above` bytes in this shard, until they hold no more, the
- * server is down to `target` bytes, or KL__STREAM_STEP_ROWS rows are gone. Notifies the listener. */
+/* Evicts the oldest rows of users who hold more than `above` bytes in this shard. Stops when no user exceeds that
+ * amount, the server's total is down to `target` bytes, or KL__STREAM_STEP_ROWS rows have been evicted. Notifies the
+ * listener. */
 void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target);
 
 /* ---- stream_evict.c ---- */
@@ -77,20 +85,22 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
 /* Starts evicting if the server holds more than stream_max_bytes. The caller holds no lock. */
 void kl__streams_relieve(struct kl_engine *e);
 
-/* ---- stream.c: changes that another server has made ---- */
+/* ---- stream.c: changes replicated from the leader ---- */
 
+/* Returns the partition, or NULL if it does not exist. Threads other than the writer thread must hold the lock. */
 struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user);
-/* Appends rows, whatever the bounds, and tells the listener. */
+/* Appends rows without checking any limits, and records the changes for the engine's listener. */
 enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err);
-/* Removes the row of->prev_seq, if it is there, and tells the listener with of->seq. */
+/* Removes the row whose _seq is of->prev_seq, if it exists, and records the deletion with the _seq of->seq. */
 void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
 /* Removes all rows of the partition, and notifies the listener with `many`, a KL_CHANGE_MANY. */
 void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many);
-/* These rows in place of all that the partition has. Tells nobody. */
+/* Replaces all rows of the partition with the given ones, without recording any change. */
 void kl__stream_replace(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
 
-/* The horizon of the start was taken from a clock that was ahead. seq: above all rows so far. */
+/* Lowers the shard's gc_horizon to at most seq, in case the startup value came from a clock that was ahead. seq must be
+ * above the _seq of all rows so far. */
 void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq);
 
 #endif

@@ -1,19 +1,20 @@
-/* Brings the memory of STREAM tables back under its limit, after users have written within their guaranteed part.
+/* Brings the memory of STREAM tables back under its limit, after users have written within their guaranteed fraction.
  *
- * The oldest rows of the largest holder are evicted, as if they had expired. They may belong to another writer, so each
- * round is a call to the shard of that holder. One round is under way at a time, and it posts the next if necessary. */
+ * The oldest rows of the largest holder are evicted as if they had expired. They may belong to another writer thread,
+ * so each round is a call to that holder's shard. Only one round runs at a time, and it posts the next if necessary. */
 #include "engine/shard/stream.h"
 
 #include <stdlib.h>
 
-#define SPARE_PARTS 64 /* one such part of the memory is freed in addition, so that not every write starts a round */
+#define SPARE_PARTS 64 /* an extra 1/N of the limit is freed, so that not every write starts a round */
 
 struct round {
     struct kl_shard_call call;
-    uint64_t largest; /* bytes of the largest holder */
+    uint64_t largest; /* memory used by the user who holds the most */
 };
 
-/* Evicts from all holders that are nearly as large as the largest, so that many equal holders need few rounds. */
+/* Runs one eviction round on the writer thread. It evicts from all users who hold nearly as much as the largest holder,
+ * so that many holders of equal size need few rounds. */
 static void run_round(struct kl_shard_call *call) {
     struct round *r = KL_CONTAINER_OF(call, struct round, call);
     struct kl__writer *w = kl__writer_current();
@@ -28,7 +29,7 @@ static void run_round(struct kl_shard_call *call) {
     kl__streams_relieve(e);
 }
 
-/* Sets the shard and the size of the largest holder. */
+/* Finds the user who holds the most memory, and stores that user's shard and size in *r. */
 static void find_largest(struct kl_engine *e, struct round *r) {
     for (uint16_t i = 0; i < e->n_shards; i++) {
         struct kl__streams *s = e->shards[i].streams;
@@ -53,7 +54,7 @@ void kl__streams_relieve(struct kl_engine *e) {
     struct round *r = kl_xcalloc(1, sizeof(*r));
     r->call.run = run_round;
     find_largest(e, r);
-    if (kl_engine_call(e, &r->call) != KL_OK) { /* the next write tries again */
+    if (kl_engine_call(e, &r->call) != KL_OK) { /* the next write will try again */
         free(r);
         e->stream_evicting = false;
     }

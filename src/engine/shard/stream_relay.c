@@ -1,26 +1,28 @@
-/* Rows of STREAM tables as records of the relay (relay.h), and back. On the writer, the only one.
+/* Encodes changes to STREAM tables as relay records (relay.h), and applies such records on followers. Runs on the
+ * writer thread; a cluster node has only one.
  *
- *     ROWS    partition | rows                               one statement's
- *     GONE    partition | _seq of the row i64 | _seq i64     it was deleted, has expired, or made room
- *     USER    s user                                         an erasure
- *     CLEAR   partition | _seq i64                           all its rows were deleted; since format 4
- *     SHARD   shard u16 | _seq i64 | partitions with rows    all that the shard has
+ *     ROWS     partition | rows                              rows appended by one statement
+ *     REMOVED  partition | the row's _seq i64 | _seq i64     a row was deleted, expired or evicted
+ *     USER     s user                                        a user was erased
+ *     CLEAR    partition | _seq i64                          all rows were deleted; since format 4
+ *     SHARD    shard u16 | _seq i64 | partitions with rows   full copy of a shard
  *
- *     partition   table u32 | s user                         no user: of a shared stream
- *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key | [s writer, if shared]
+ *     partition   table u32 | s user                         user is empty for a shared stream
+ *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key | [s author, if shared]
  *
- * A follower makes no change of its own, and no number: rows expire when the leader says so, and are invisible from
- * their deadline on. So e->stream_seq, the highest number so far, is a cursor at every server. A copy gets a number
- * above those of both servers. Live queries of a partition that it changes get all rows again.
+ * A follower never makes changes or generates _seq values itself. Rows are invisible there after their deadline, but
+ * are removed only when the leader sends a record. Therefore e->stream_seq, the highest _seq so far, is a valid cursor
+ * on every node. A shard copy gets a _seq above those of both nodes. If a copy changes a partition, its live queries
+ * receive all rows again.
  *
- * The log may be ahead of the records: rows of a table that is gone are passed over. */
+ * The Raft log may be ahead of the records, so rows of a dropped table are skipped. */
 #include "engine/shard/stream.h"
 
 #include <stdlib.h>
 
 #define ROW_MIN_BYTES 18
 
-/* ---- at the leader ---- */
+/* ---- on the leader ---- */
 
 static void put_partition(struct kl_buf *b, uint32_t table, struct kl_slice user) {
     kl_buf_le32(b, table);
@@ -44,7 +46,7 @@ static void tell(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf 
 }
 
 static void tell_rows(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
-    struct kl_buf b = {.limit = SIZE_MAX / 2}; /* rows have their own limit */
+    struct kl_buf b = {.limit = SIZE_MAX / 2}; /* no limit is needed, because stream memory is limited */
     put_partition(&b, of->table->id, of->user);
     kl_buf_varint(&b, n);
     for (size_t i = 0; i < n; i++) {
@@ -102,14 +104,14 @@ void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *o
     }
 }
 
-/* ---- at a follower ---- */
+/* ---- on a follower ---- */
 
 struct reading {
     struct kl__writer *w;
     struct kl_engine *engine;
     struct kl_reader r;
     int64_t clock_ns;
-    struct kl_change of; /* the partition; table NULL: it is gone */
+    struct kl_change of; /* the current partition; its table is NULL if the table was dropped */
     struct kl__stream_row *rows;
     size_t n, cap;
 };
@@ -141,7 +143,7 @@ static int64_t read_seq(struct reading *x, int64_t above) {
     return seq;
 }
 
-/* Returns the last _seq. */
+/* Reads a list of rows into x->rows. Their _seq values must be ascending and above `seq`. Returns the last _seq. */
 static int64_t read_rows(struct reading *x, int64_t seq) {
     uint64_t n = kl_read_varint(&x->r);
     x->r.failed = x->r.failed || n > (size_t)(x->r.end - x->r.ptr) / ROW_MIN_BYTES;
@@ -198,7 +200,8 @@ static void follow_clear(struct reading *x) {
     }
 }
 
-/* A _seq is given once, so the same numbers are the same rows. */
+/* Returns true if the partition holds exactly these rows. Comparing _seq values is enough, because they are never
+ * reused. */
 static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
     bool same = (p != NULL ? p->count - p->gone : 0) == n;
     for (size_t i = 0, k = 0; same && k < n; i++) {
@@ -208,18 +211,19 @@ static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row 
     return same;
 }
 
-/* change: the two numbers of the copy. */
+/* Replaces the current partition's rows with x->rows and records the change, unless they are identical. `change`
+ * carries the seq and prev_seq of the shard copy. */
 static void replace_rows(struct reading *x, struct kl_change change) {
     if (!has_same_rows(kl__ring_find(streams_of(x), x->of.table->id, x->of.user), x->rows, x->n)) {
         change.table = x->of.table;
         change.user = kl_arena_dup(&x->w->drain, x->of.user);
-        KL_ASSERT(change.user.ptr != NULL); /* the rows of a copy are not in there */
+        KL_ASSERT(change.user.ptr != NULL); /* the arena cannot be full, because the copied rows are not stored in it */
         kl__stream_replace(streams_of(x), &change, x->rows, x->n);
-        (void)kl__writer_change(x->w, &change, NULL); /* without bytes it cannot fail */
+        (void)kl__writer_change(x->w, &change, NULL); /* cannot fail, because the change has no row bytes */
     }
 }
 
-/* Partitions that the copy has not named are empty. */
+/* Empties the shard's partitions that were not part of the copy. */
 static void drop_others(struct reading *x, const struct kl_change *change, const struct kl_map *named) {
     const struct kl_map_entry *en;
     x->n = 0;
@@ -234,6 +238,7 @@ static void drop_others(struct reading *x, const struct kl_change *change, const
     }
 }
 
+/* Applies a SHARD record, replacing the contents of all of the shard's partitions. */
 static void follow_shard(struct reading *x) {
     struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->r)};
     change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
@@ -277,7 +282,7 @@ enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_recor
         if (!x.r.failed) {
             kl__streams_drop_user(streams_of(&x), x.of.user);
         }
-    } /* others are of a newer version, which does not depend on them */
+    } /* other kinds come from a newer version and can be ignored safely */
     free(x.rows);
     return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "a record of kind %u cannot be read", r->kind) : rc;
 }

@@ -1,7 +1,7 @@
-/* Rows that are committed to a table while somebody looks at all others.
+/* Records the rows that are committed to a table while another thread scans its existing rows.
  *
- * Each writer notes them after its commit: what was committed before the watch began is in every snapshot that is taken
- * since. */
+ * Each writer thread records the rows after its commit. Rows committed before the watch began are visible in every
+ * snapshot taken after that point. */
 #include "engine/shard/writer.h"
 
 #include <stdlib.h>
@@ -38,7 +38,8 @@ void kl__watch_end(struct kl_engine *e, struct kl__watch *x) {
     kl__watched_free(&x->noted);
 }
 
-/* Rows of one user mostly come together. */
+/* Returns a copy of the user name that w owns. Reuses the previous row's copy if possible, because rows of one user
+ * tend to arrive together. */
 static struct kl_slice keep_user(struct kl__watched *w, struct kl_slice user) {
     struct kl_slice last = w->n > 0 ? w->rows[w->n - 1].user : KL_SLICE_NONE;
     if (user.len == 0 || kl_slice_eq(last, user)) {

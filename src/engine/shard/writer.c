@@ -1,18 +1,19 @@
-/* Shard writers.
+/* Shard writer threads.
  *
- * A writer is one thread with one bounded mailbox. It takes what waits there (at most KL__DRAIN_MAX tasks), runs it,
- * commits it in one go and answers; while it commits, the next batch gathers. Two kinds of tasks:
+ * A writer is one thread with one bounded mailbox. It dequeues up to KL__DRAIN_MAX tasks, runs them, commits them
+ * together and sends the responses. The next batch accumulates in the mailbox during the commit. There are two kinds of
+ * tasks:
  *
- *   kl__cmd        shares the batch: runs behind a save point of its shard's kl_batch; when it fails it alone is rolled
- *                  back
- *   kl_shard_call  a barrier: what is pending is committed first, so it sees everything acknowledged and nothing else
+ *   kl__cmd        shares the batch; runs under a savepoint of its shard's kl_batch, so a failure rolls back only
+ *                  that command
+ *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
  *
- * Order after a commit: listener (live queries), then answers. So a client that has its answer can rely on the event
- * being on its way.
+ * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
+ * response can therefore rely on the event having been queued.
  *
- * Pausing: a catalog change of a table runs on writer 0 while every other writer stands between two batches. So a
- * change of the schema and the first row written under it are ordered for everybody, and a check such as "the table is
- * empty" holds while it is acted upon. */
+ * A catalog change to a table runs on writer 0 while all other writers are paused between batches. This orders the
+ * schema change before the first row written under it on every writer, and keeps a check such as "the table is empty"
+ * valid while the change is made. */
 #include "engine/shard/writer.h"
 #include "engine/shard/standing_ops.h"
 
@@ -22,9 +23,10 @@
 
 #define TARGET "engine"
 #define DRAIN_BYTES ((size_t)1 << 30)
-#define BATCH_BYTES ((size_t)16 << 20) /* what is larger, all shards together, is committed before the next command */
+/* pending batches larger than this in total are committed before the next command */
+#define BATCH_BYTES ((size_t)16 << 20)
 #define SCRATCH_BYTES ((size_t)256 << 20)
-#define KEEP_CHANGES 65536 /* that a writer has room for between two batches */
+#define KEEP_CHANGES 65536 /* largest capacity of the change lists that is kept between batches */
 
 static __thread struct kl__writer *current_writer;
 
@@ -52,6 +54,8 @@ static struct kl__writer *writer_of(struct kl_engine *e, uint16_t shard) { retur
 
 /* ---- commands ---- */
 
+/* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if its partition is
+ * closed. Flushes the batch if it exceeds BATCH_BYTES. */
 static void run_cmd(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__writer *w = current_writer;
@@ -67,7 +71,8 @@ static void run_cmd(struct kl_task *t) {
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
-    KL_ASSERT(c->rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
+    /* kl__journal_end must have run, or the rows would lack their history */
+    KL_ASSERT(c->rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
     w->quota.n = 0;
     if (c->rc != KL_OK) {
@@ -189,7 +194,7 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     return KL_OK;
 }
 
-/* ---- numbers, and what a transaction depends on ---- */
+/* ---- _seq values and the read set ---- */
 
 int64_t kl__writer_seq(struct kl__writer *w, struct kl__shard *s) {
     if (w->kind == KL__PRIVATE) {
@@ -223,13 +228,15 @@ enum kl_rc kl__writer_depends(struct kl__writer *w, struct kl__shard *s, enum kl
 
 enum kl_rc kl__writer_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err) {
-    bool noted = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key); /* it was read before it was changed */
+    /* a key in the batch was tracked before it was changed */
+    bool noted = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key);
     return noted ? KL_OK : kl__writer_depends(w, s, cf, key, value, err);
 }
 
 /* ---- changes of a transaction ---- */
 
-/* The row's head gets real numbers. It mostly fits where the old one was. */
+/* Replaces the provisional _seq values in the row header with final ones. The new header is written in place if it
+ * fits, which is the usual case; otherwise the row is copied. */
 static enum kl_rc take_row(
     struct kl_arena *arena, struct kl_slice *row, int64_t seq, const struct kl_snowflake_block *seqs) {
     char bytes[KL_ROW_HEAD_MAX];
@@ -238,7 +245,7 @@ static enum kl_rc take_row(
         return KL_OK;
     }
     struct kl_slice head = kl_row_taken(*row, seq, seqs, bytes, &body);
-    char *at = (char *)body.ptr - head.len; /* the arena's */
+    char *at = (char *)body.ptr - head.len; /* the row is in the arena, so it is writable */
     if (at < row->ptr) {
         at = kl_arena_alloc(arena, head.len + body.len);
         if (at == NULL) {
@@ -308,7 +315,8 @@ static void count_commit(const struct kl__writer *w, int64_t ns) {
     kl_histogram_size(&counts->commands, n);
 }
 
-/* The messages of what has changed go into the same commit, with the batch of the writer's first shard. */
+/* Matches standing queries and publishes the topic messages for the changes. The messages are added to the batch of the
+ * writer's first shard, so they are part of the same commit. */
 static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     struct kl__shard *s = &w->engine->shards[w->index];
     KL_TRY(w->engine->standing_ops->match(w, err));
@@ -318,8 +326,8 @@ static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     return rc;
 }
 
-/* Fills w->commits from the shards of this writer; with `all` (the others stand still) from every writer's. In a
- * cluster its log has them then. */
+/* Fills w->commits from this writer's dirty shards, or from all dirty shards if `all` is true, in which case the other
+ * writers must be paused. In a cluster, also commits them to the Raft log. */
 static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, struct kl_err *err) {
     struct kl_engine *e = w->engine;
     enum kl_rc rc = publish_changes(w, err);
@@ -335,7 +343,8 @@ static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, 
     return rc == KL_OK && n > 0 ? kl__replicate(e, w->commits, n, err) : rc;
 }
 
-/* rc: what gathering them ended with. */
+/* Writes the gathered commits to the store if rc, the result of gather_commits, is KL_OK. Clears the batches in either
+ * case. */
 static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc, struct kl_err *err) {
     rc = rc == KL_OK && n > 0 ? kl__commit(w->engine, w->commits, n, err) : rc;
     kl_publish_end(w->publisher, rc == KL_OK);
@@ -346,13 +355,14 @@ static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc,
     return rc;
 }
 
-/* Nothing of it is written, for sure, or all of it is written elsewhere: the cause says so. */
+/* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
+ * that the outcome is decided by the cluster's log. */
 static bool tells_itself(enum kl_rc rc) {
     return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE;
 }
 
-/* A command that changed nothing fails too if it came behind a write: "no such row" or "the key exists" may have been
- * true of this batch alone. */
+/* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch
+ * after a write, because a result such as "no such row" or "the key exists" may have depended on that write. */
 static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
     bool behind_write = false;
     for (struct kl__cmd *c = w->first; c != NULL; c = c->next) {
@@ -370,7 +380,7 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
             c->rc = kl_fail(&c->err, KL_E_IO, "the write could not be made durable: %s", cause->msg);
         }
     }
-    /* What was to be told about stored rows did not happen; STREAM rows did. */
+    /* Discard the changes to stored rows, which did not take effect. Changes to STREAM rows did. */
     size_t kept = 0;
     for (size_t i = 0; i < w->n_changes; i++) {
         if (w->changes[i].table->type == KL_TABLE_STREAM) {
@@ -380,7 +390,8 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
     w->n_changes = kept;
 }
 
-/* Answers: one list for each loop, so that sixty-four clients cost one lock and one wake-up. */
+/* Finishes the batch's commands, except those with holds. Posts one list per event loop, so that many clients cost only
+ * one lock and one wakeup. */
 static void answer_all(struct kl__writer *w) {
     struct kl__cmd *c = w->first;
     w->first = w->last = NULL;
@@ -422,7 +433,7 @@ static void answer_all(struct kl__writer *w) {
     }
 }
 
-/* Each change to the listener in the name of the writer that owns its shard. */
+/* Reports the changes to the listener, each under the index of the writer that owns its shard. */
 static void tell_committed(struct kl__writer *w, bool all) {
     struct kl_engine *e = w->engine;
     if (!all) {
@@ -444,7 +455,7 @@ static void tell_committed(struct kl__writer *w, bool all) {
     free(some);
 }
 
-/* Of a large transaction. */
+/* Frees the change lists if a large transaction has grown them beyond KEEP_CHANGES. */
 static void give_back_memory(struct kl__writer *w) {
     if (w->cap_changes > KEEP_CHANGES) {
         free(w->changes);
@@ -474,6 +485,8 @@ static void end_batch(struct kl__writer *w, bool all) {
 
 void kl__writer_end_batch(struct kl__writer *w) { end_batch(w, false); }
 
+/* Commits the pending batches of this writer, or of all writers if `all` is true. Then updates the caches, notifies the
+ * listener and finishes the commands. */
 static void flush_batch(struct kl__writer *w, bool all) {
     struct kl_err err;
     if (w->first == NULL && w->n_changes == 0) {
@@ -483,7 +496,8 @@ static void flush_batch(struct kl__writer *w, bool all) {
     size_t n;
     int64_t t0 = kl_clock_mono_ns();
     enum kl_rc rc = gather_commits(w, all, &n, &err);
-    if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) { /* which publishes it, or gives it up */
+    if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) {
+        /* the callback will publish or abort the catalog change */
         kl_catalog_announce(w->engine->o.catalog);
     }
     struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
@@ -494,7 +508,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
     kl__cache_commit_end(w->engine->partition_cache, &cached, rc == KL_OK);
     if (rc != KL_OK) {
-        if (!tells_itself(rc)) { /* of a full disk housekeeping.c tells once */
+        if (!tells_itself(rc)) { /* housekeeping.c logs a full disk once */
             kl_log_error(TARGET, "commit failed%s: %s",
                 kl_store_failed(w->engine->o.store) ? ", the server takes no further writes" : "", err.msg);
         }
@@ -540,7 +554,8 @@ void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const 
     pthread_mutex_unlock(&e->table_log_lock);
 }
 
-/* Takes the next entry that this writer has not passed on. Entries that every writer has seen are forgotten. */
+/* Returns the next table_log entry that this writer has not processed, or false if there is none. The caller must
+ * release ret->table. Clears the log once every writer has processed all of it. */
 static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret) {
     struct kl_engine *e = w->engine;
     pthread_mutex_lock(&e->table_log_lock);
@@ -567,6 +582,7 @@ static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret
     return more;
 }
 
+/* Reports pending table changes to the listener, and discards the cached and STREAM partitions of dropped tables. */
 static void pass_on_table_changes(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     struct kl__table_change c;
@@ -596,6 +612,7 @@ void kl__writer_refresh(struct kl__writer *w) {
 
 /* ---- pausing ---- */
 
+/* Flushes the batch, and then blocks this writer thread until writer 0 calls kl__writers_resume. */
 static void run_pause(struct kl_task *t) {
     struct kl__writer *w = current_writer;
     struct kl_engine *e = w->engine;
@@ -617,7 +634,7 @@ void kl__writers_pause(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     KL_ASSERT(w->index == 0);
     pthread_mutex_lock(&e->pause_lock);
-    while (e->paused > 0) { /* the last pause is still being left */
+    while (e->paused > 0) { /* wait until all writers have left the previous pause */
         pthread_cond_wait(&e->pause_cond, &e->pause_lock);
     }
     e->pause_wanted = true;
@@ -671,9 +688,10 @@ void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c) {
     kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
 }
 
-/* ---- the thread ---- */
+/* ---- the writer thread ---- */
 
-/* Work that time brings; returns milliseconds until there is more, -1 for none. */
+/* Expires STREAM rows and runs timed work that is due. Returns the milliseconds until more work is due, or -1 if none
+ * is scheduled. */
 static int64_t run_timers(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     int64_t now = kl_clock_mono_ns(), next = INT64_MAX;
@@ -691,6 +709,7 @@ static int64_t run_timers(struct kl__writer *w) {
     return next == INT64_MAX ? -1 : KL_MAX(0, (next - now + 999999) / 1000000);
 }
 
+/* Runs the writer thread's main loop, which executes and commits batches of tasks until the mailbox is closed. */
 static void *writer_main(void *arg) {
     struct kl__writer *w = arg;
     char name[16];
@@ -757,19 +776,20 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
     w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
     if (kl_thread_start(&w->thread, writer_main, w) != 0) {
-        w->engine = NULL; /* not running: see kl__writers_stop */
+        w->engine = NULL; /* marks the thread as not running, for kl__writers_stop */
         return kl_fail(err, KL_E_INTERNAL, "cannot start a writer thread");
     }
     return KL_OK;
 }
 
 enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
-    /* All writers share one log: with more of them a commit mostly waits for another writer's sync first. */
+    /* The default is low because all writers share one log. With more writers, a commit usually has to wait for another
+     * writer's sync first. */
     unsigned want = e->follows ? 1 : e->o.writers > 0 ? e->o.writers : kl_cpu_count() / 4;
     want = KL_MAX(1, KL_MIN(want, KL_MIN(e->n_shards, 64)));
     e->writers = kl_xcalloc(want, sizeof(*e->writers));
     e->commit_counts = kl_xcalloc(want, sizeof(*e->commit_counts));
-    /* The number of writers decides who owns which shard: it must be known before the first of them runs. */
+    /* The number of writers determines which writer owns each shard, so it must be set before any of them starts. */
     e->n_writers = want;
     for (unsigned i = 0; i < want; i++) {
         KL_TRY(writer_start(e, i, err));
