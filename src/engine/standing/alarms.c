@@ -1,5 +1,6 @@
-/* When to look at the timers of a scope. Timers lie in the scopes of their rows, so that erasure reaches them; a heap
- * for each shard says which scope is next. An alarm may ring too early, as nothing is done when a timer is deleted. */
+/* Tracks when the timers of each scope must be checked next. Timers are stored in the scope of their row, so that
+ * erasing a user removes them, and a heap per shard orders the scopes by their next timer. An alarm may fire too early,
+ * because it is not adjusted when a timer is deleted. */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>

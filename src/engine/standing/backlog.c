@@ -1,21 +1,23 @@
-/* Matches deferred changes in short steps between the commits of other users (docs/adr/087). On the writer of the rows.
+/* Matches deferred changes in short steps between the commits of other users (docs/adr/087). Runs on the writer thread
+ * of the changed rows.
  *
- * A backlog is the queue of one partition's deferred transactions, in commit order. Between two batches the writer
- * spends one budget of steps on its backlogs, which take turns. The messages are the same as if the changes had been
- * matched in their commit.
+ * A backlog is the queue of one partition's deferred transactions, in commit order. Between two batches, the writer
+ * spends one budget of steps on its backlogs, in round-robin order. The resulting messages are the same as if the
+ * changes had been matched during their commit.
  *
  * The command that commits a deferred transaction is held until the matching is done. The user who caused the work
- * therefore waits for it, and cannot queue more than the requests in progress. The exception is a small transaction
- * that only queues up behind others in a SHARED table: its user must not wait for theirs.
+ * therefore waits for it, and cannot queue more work than the requests in progress produce. The exception is a small
+ * transaction on a SHARED table that is queued behind other transactions, because its user should not wait for the work
+ * of other users.
  *
- * The changes are kept in memory only. Each deferred transaction has a marker in the store, from its commit until its
- * last step. If it cannot be finished, the marker makes its queries start a fill (recover.c). */
+ * The changes are kept only in memory. Each deferred transaction has a marker in the store from its commit until its
+ * last step. If the matching cannot be finished, the marker causes a backfill of the affected queries (recover.c). */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-#define POSTED_MAX 64 /* backlogs that share one budget and one commit */
-/* Limits for transactions whose commands are not held. */
+#define POSTED_MAX 64 /* maximum number of backlogs that share one budget and one commit */
+/* Limits for deferred transactions whose commands complete without waiting for the matching. */
 #define SMALL_CHANGES 64
 #define SMALL_BYTES ((size_t)64 << 10)
 #define UNHELD_MAX 10000
@@ -23,30 +25,31 @@
 
 struct kl__standing_deferred {
     struct kl__standing_backlog *backlog;
-    struct kl__standing_deferred *prev, *next; /* in the backlog */
+    struct kl__standing_deferred *prev, *next; /* neighbors in the backlog */
     struct kl__standing_deferred *next_uncommitted;
-    struct kl__cmd *cmd;       /* after the commit: held, or NULL */
-    int64_t seq;               /* names its marker */
-    struct kl_change *changes; /* their tables are counted, and their rows are in `rows` */
+    /* command that commits the transaction; after the commit, the held command, or NULL if it is not held */
+    struct kl__cmd *cmd;
+    int64_t seq;               /* _seq of the first deferred change, which identifies the marker */
+    struct kl_change *changes; /* copied changes; each holds a reference to its table, and its row data is in `rows` */
     size_t n_changes, cap_changes;
     size_t n_matched;
     struct kl_arena rows;
-    size_t bytes; /* of the rows */
+    size_t bytes; /* total size of the copied rows */
     struct kl__standing_matching matching;
-    bool is_done; /* its last step is in the batch */
+    bool is_done; /* the transaction's last step has been added to the batch */
 };
 
 struct kl__standing_backlog {
     struct kl__cmd step;
-    struct kl__standing_backlog *next; /* waits for its turn */
+    struct kl__standing_backlog *next; /* next backlog in the writer's queue */
     struct kl__standing_deferred *first, *last;
     size_t n_unheld, unheld_bytes;
-    bool has_worked; /* in the step under way */
-    bool is_listed;  /* it waits for its turn, or its step is posted */
-    int64_t lead;    /* engine->first_id when it began */
+    bool has_worked; /* the current step had some budget left to spend */
+    bool is_listed;  /* the backlog is in the writer's queue, or its step has been posted */
+    int64_t lead;    /* value of engine->first_id when the backlog was created, used to detect a leader change */
     int64_t begun_ns;
     uint32_t table;
-    struct kl_scope scope; /* borrows `user` */
+    struct kl_scope scope; /* scope of the partition; points to `user` */
     char user[];
 };
 
@@ -138,7 +141,7 @@ void kl__standing_defer_group(struct kl__standing_deferred *d, struct kl__standi
     x->groups[x->n_groups++] = group;
 }
 
-/* ---- the end of a deferred transaction ---- */
+/* ---- finishing a deferred transaction ---- */
 
 /* Removes d from its backlog and frees it. Groups that it has not published are dropped. */
 static void free_deferred(struct kl__standing_deferred *d) {
@@ -173,7 +176,8 @@ static void end_first(struct kl__standing_backlog *b) {
     }
 }
 
-/* Leaves all transactions of a backlog to a fill. They are committed, so their commands still succeed. */
+/* Abandons all transactions of a backlog, so that a backfill catches up instead. They are already committed, so their
+ * commands still succeed. */
 static void abandon_all(struct kl__standing *s, struct kl__standing_backlog *b) {
     while (b->first != NULL) {
         struct kl__standing_key key;
@@ -182,7 +186,7 @@ static void abandon_all(struct kl__standing *s, struct kl__standing_backlog *b) 
     }
 }
 
-/* ---- taking turns ---- */
+/* ---- scheduling ---- */
 
 static void list_backlog(struct kl__standing_writer *own, struct kl__standing_backlog *b, bool at_front) {
     b->is_listed = true;
@@ -197,6 +201,7 @@ static void list_backlog(struct kl__standing_writer *own, struct kl__standing_ba
     }
 }
 
+/* Returns true if the command of a deferred transaction must be held until its matching is done. */
 static bool must_wait(const struct kl__standing_deferred *d) {
     const struct kl__standing_backlog *b = d->backlog;
     bool is_small = d->n_changes <= SMALL_CHANGES && d->bytes <= SMALL_BYTES;
@@ -212,7 +217,7 @@ void kl__standing_end_commit(struct kl__writer *w, bool committed) {
         s->writers[w->index].uncommitted = d->next_uncommitted;
         if (!committed) {
             free_deferred(d);
-            if (b->first == NULL) { /* it began in this commit, so it is not listed */
+            if (b->first == NULL) { /* the backlog was created by this commit, so it is not in the queue */
                 free_backlog(s, b);
             }
             continue;
@@ -256,7 +261,7 @@ static enum kl_rc continue_deferred(struct kl__standing_deferred *d, struct kl_b
     return KL_OK;
 }
 
-/* Spends what is left of the writer's budget on one backlog. */
+/* Spends the writer's remaining budget on one backlog. */
 static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(c, struct kl__standing_backlog, step);
     struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
@@ -277,8 +282,8 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* Ends the transactions that a committed step has completed. A step that has failed cannot be repeated, because the
- * position in the backlog has moved on. */
+/* Finishes the transactions that a committed step has completed, and queues the backlog again if more remain. A failed
+ * step cannot be repeated, because the position in the backlog has already advanced, so the backlog is abandoned. */
 static void finish_step(struct kl_task *t) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(t, struct kl__standing_backlog, step.task);
     struct kl__standing *s = b->step.engine->standing;

@@ -1,8 +1,8 @@
-/* Decides which changes of a commit are matched in that commit. On the writer.
+/* Decides which changes of a commit are matched during that commit. Runs on the writer thread.
  *
- * Each transaction has a budget of steps, and so has the commit as a whole. Changes that do not fit are deferred
- * (backlog.c), as are all changes to a partition that already has a backlog, so that each query sees them in order.
- * Nothing is deferred while a cluster still uses a format that has no markers. */
+ * Each transaction has a budget of steps, and so does the commit as a whole. Changes that exceed a budget are deferred
+ * (backlog.c). So are all changes to a partition that already has a backlog, so that each query sees them in order.
+ * Nothing is deferred while the cluster still uses a data format without markers. */
 #include "base/format.h"
 #include "engine/standing/internal.h"
 
@@ -10,12 +10,13 @@
 
 struct transaction {
     struct kl__standing_matching matching;
-    struct kl__cmd *cmd;    /* that commits it, or NULL */
-    struct kl_map deferred; /* partition key -> struct kl__standing_deferred */
-    /* About the partition of the previous change, which is mostly that of the next: */
+    struct kl__cmd *cmd;    /* command that commits the transaction, or NULL */
+    struct kl_map deferred; /* maps a partition key to its struct kl__standing_deferred */
+    /* Cached state for the partition of the previous change, because consecutive changes usually share a partition: */
     const struct kl_change *previous;
     bool is_wanted;
-    struct kl__standing_deferred *to; /* NULL: its changes are matched now */
+    /* deferred transaction that receives the partition's changes, or NULL if they are matched immediately */
+    struct kl__standing_deferred *to;
 };
 
 bool kl__standing_wants(struct kl_engine *e, uint32_t table, struct kl_slice user) {
@@ -47,8 +48,8 @@ static struct kl__standing_deferred *find_deferred(
     return kl_map_get(&t->deferred, kl_key_view(&partition));
 }
 
-/* Matches a change now if the budget and the order allow it, and defers it otherwise. A change that is interrupted is
- * deferred as a whole: matching it twice publishes nothing twice. */
+/* Matches a change immediately if the budget and the ordering allow it, and defers it otherwise. A change whose
+ * matching is interrupted is deferred as a whole, which is safe because matching is idempotent. */
 static enum kl_rc match_or_defer(struct transaction *t, const struct kl_change *c) {
     struct kl__standing_matching *m = &t->matching;
     if (t->previous == NULL || t->previous->table != c->table || !kl_slice_eq(t->previous->user, c->user)) {
@@ -128,7 +129,7 @@ void kl__standing_end_command(struct kl__writer *w, struct kl__cmd *c) {
     own->ends[own->n_ends++] = (struct kl__standing_end){w->n_changes, c};
 }
 
-/* The changes behind the last end are those of a command that is alone in its commit. */
+/* Any changes after the last recorded transaction boundary belong to a command that is committed by itself. */
 enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err) {
     struct kl__standing *s = w->engine->standing;
     struct kl__standing_writer *own = &s->writers[w->index];

@@ -1,12 +1,13 @@
-/* Brings a topic up to date with all rows of a query, beside the writes of others. Mark and sweep:
+/* Backfill: brings a topic up to date with all rows of a query while other writes continue. It works by mark and sweep:
  *
- *   1  rows      are read at a snapshot, archived ones too. Those that concern the query go to their writer, a few at a
- *                time, and get entries with the query's stamp. A row that has a newer version by then is passed over:
- *                its commit knew the query
- *   2  entries   with an older stamp are of rows that have left. Groups are told now, since their sums are whole
- *   3  record    gets the stamp
+ *   1  rows      All rows, including archived ones, are read from a snapshot. Those relevant to the query are sent to
+ *                their writer thread in chunks and get entries with the query's generation stamp. A row that has a
+ *                newer version by then is skipped, because its commit has already matched it against the query.
+ *   2  entries   Entries with an older stamp belong to rows that have left the result, and are removed. Groups are
+ *                published at this point, because their sums are complete.
+ *   3  record    The stamp is stored in the query's definition.
  *
- * Every step can be done twice, so a fill that was interrupted begins anew. */
+ * Every step is idempotent, so an interrupted backfill simply starts over. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
@@ -14,26 +15,30 @@
 
 #define CHUNK_BYTES (256u << 10)
 #define SCAN_BYTES ((size_t)256 << 20)
-#define NARROW_SCORE 200 /* of an access path: see struct kl_access_path */
+/* minimum score at which an access path is used instead of a full scan; see struct kl_access_path */
+#define NARROW_SCORE 200
 
 struct fill {
     struct kl__awaited awaited;
     struct kl_engine *engine;
-    struct kl__standing_query *query; /* NULL: entries of a dropped one are removed */
+    struct kl__standing_query *query; /* query to backfill, or NULL when removing the entries of a dropped query */
     int64_t id;
     const struct kl_until *until;
     struct kl_scope scope;
-    struct kl_buf chunk;          /* for each row: _seq i64 | s primary key | s key | s slots */
-    size_t done;                  /* bytes of it */
-    struct kl__standing_key from; /* the next entry; len 0: there is none */
+    /* rows to send to the writer, each encoded as _seq i64 followed by the length-prefixed primary key, message key and
+     * slots */
+    struct kl_buf chunk;
+    size_t done;                  /* number of bytes of `chunk` that have been processed */
+    struct kl__standing_key from; /* key at which the sweep continues; its length is 0 when no entries remain */
 };
 
-/* KL_E_CANCELLED: the query was dropped, or begins anew. */
+/* Returns KL_E_CANCELLED if the query was dropped or replaced, or has fallen behind and needs a new backfill. */
 static enum kl_rc check_query(const struct fill *f, struct kl__writer *w, struct kl_err *err) {
     const struct kl__standing_query *q = f->query;
     struct kl__standing_definition d;
     enum kl_rc rc = q->is_gone || q->is_behind ? KL_E_NOT_FOUND : KL_OK;
-    rc = rc == KL_OK && w != NULL && q->d.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc; /* erased */
+    /* detects that the query's user was erased */
+    rc = rc == KL_OK && w != NULL && q->d.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
     return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CANCELLED, "the query has changed") : rc;
 }
 
@@ -50,7 +55,8 @@ static enum kl_rc apply_nothing(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
-/* Afterwards every commit that has not seen what the query says now is in the store. */
+/* Runs an empty command on every writer thread. Afterwards, every commit that did not see the query's current state is
+ * in the store. */
 static enum kl_rc pass_writers(struct fill *f, struct kl_err *err) {
     for (unsigned i = 0; i < f->engine->n_writers; i++) {
         f->scope.shard = (uint16_t)i;
@@ -59,8 +65,10 @@ static enum kl_rc pass_writers(struct fill *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- 1: rows ---- */
+/* ---- step 1: rows ---- */
 
+/* Decodes the next row of the chunk and reconciles it, unless the row has been replaced or deleted since the
+ * snapshot. */
 static enum kl_rc take_row(struct kl__standing_work *x, struct kl__standing_query *q, struct kl_reader *r) {
     struct kl__standing_row row;
     struct kl_key key;
@@ -80,6 +88,8 @@ static enum kl_rc take_row(struct kl__standing_work *x, struct kl__standing_quer
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Reconciles rows of the chunk on the writer thread until the chunk ends or the time limit is reached, and advances
+ * f->done. */
 static enum kl_rc apply_rows(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct fill *f = KL_CONTAINER_OF(c, struct fill, awaited.cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
@@ -107,7 +117,8 @@ static enum kl_rc send_chunk(struct fill *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* vals: the query's slots, the primary key, _seq. */
+/* Appends a row to the chunk, and sends the chunk if it is full. `vals` holds the query's slots, followed by the
+ * primary key columns and _seq. */
 static enum kl_rc add_row(struct fill *f, const struct kl_val *vals, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *p = f->query->bound.plan;
     const struct kl_val *pk = vals + p->select->n_slots;
@@ -125,6 +136,7 @@ static enum kl_rc add_row(struct fill *f, const struct kl_val *vals, struct kl_a
     return f->chunk.len >= CHUNK_BYTES ? send_chunk(f, err) : KL_OK;
 }
 
+/* Reads all rows from the source, and sends those that are relevant to the query to the writer thread. */
 static enum kl_rc read_rows(struct fill *f, struct kl_source *from, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(scan->arena, struct kl_val, scan->n_slots);
     enum kl_rc rc = vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -142,7 +154,8 @@ static enum kl_rc read_rows(struct fill *f, struct kl_source *from, const struct
     return rc == KL_E_END ? send_chunk(f, err) : rc;
 }
 
-/* A path by the clock would leave out the rows whose time is still to come. */
+/* Scans one partition from a snapshot and reconciles its rows. A query with a time condition does not use its access
+ * path, because that would skip rows that will only match in the future. */
 static enum kl_rc fill_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct fill *f = ctx;
     const struct kl_plan *p = f->query->bound.plan;
@@ -180,9 +193,10 @@ static enum kl_rc fill_partition(void *ctx, const struct kl_scope *scope, struct
     return rc;
 }
 
-/* ---- 2: entries ---- */
+/* ---- step 2: entries ---- */
 
-/* Moves f->from to the first entry at or behind it, and reads that into w->value. */
+/* Advances f->from to the first entry at or after it, or sets its length to 0 if there is none. When removing a dropped
+ * query's entries, also reads the entry into w->value. */
 static enum kl_rc find_entry(struct fill *f, struct kl__writer *w, struct kl_slice prefix, struct kl_err *err) {
     struct kl_iter *it = kl_batch_iter(
         kl__shard(f->engine, f->scope.shard)->batch, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = prefix});
@@ -209,6 +223,8 @@ static void remove_entry(struct fill *f, struct kl_batch *batch, struct kl_slice
     kl_batch_del(batch, KL_CF_DEAD, kl__standing_key_view(&f->from));
 }
 
+/* Sweeps entries on the writer thread, starting at f->from, until none remain or the time limit is reached. Finalizes
+ * each entry, or deletes it if the query was dropped. */
 static enum kl_rc apply_entries(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct fill *f = KL_CONTAINER_OF(c, struct fill, awaited.cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
@@ -247,7 +263,7 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* A query without GROUP BY has its one group even without rows. */
+/* Creates the single group of an aggregate query without GROUP BY, which exists even if no rows match. */
 static enum kl_rc apply_only_group(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct fill *f = KL_CONTAINER_OF(c, struct fill, awaited.cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
@@ -279,14 +295,15 @@ enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope,
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- 3: the record ---- */
+/* ---- step 3: the query's record ---- */
 
 struct storing {
     struct kl__cmd cmd;
-    struct kl__standing_query *query; /* counted, and among its fills */
+    struct kl__standing_query *query; /* holds a reference, and is counted in the query's n_backfills */
 };
 
-/* The record of a query whose topic is gone is deleted. The record of a query that is behind loses its stamp. */
+/* Updates the query's record on the writer thread. Deletes it if the topic was dropped, clears its stamp if the query
+ * is behind, and stores the stamp and failure flag if the query is current. */
 static enum kl_rc apply_storing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl__standing_query *q = KL_CONTAINER_OF(c, struct storing, cmd)->query;
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
@@ -335,8 +352,9 @@ void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q) {
     }
 }
 
-/* ---- all of it ---- */
+/* ---- running a backfill ---- */
 
+/* Runs steps 1 and 2 of the backfill in every scope that the query reads. */
 static enum kl_rc fill_all(struct fill *f, struct kl_err *err) {
     struct kl__standing_query *q = f->query;
     struct kl_engine *e = f->engine;

@@ -1,11 +1,11 @@
-/* Finds the queries that a row may concern, by its values:
+/* Index that finds the queries that a row may match, based on the row's values:
  *
- *     table, user --> partition --> shapes        the columns that filters pin down, and one that they bound
- *     shape, hash of the pinned values --> intervals over the bounded column, each of a query
+ *     table, user --> partition --> patterns   (columns that a filter pins by equality, plus one that it bounds)
+ *     pattern, hash of the pinned values --> intervals over the bounded column, one per query
  *
- * So a row costs one lookup for each shape, however many queries have it. One IN list counts as an equality, and the
- * query is filed under each of its values. A filter that requires nothing has the empty shape, which every row
- * finds. */
+ * A row therefore costs one lookup per pattern, regardless of how many queries share the pattern. One IN list per query
+ * counts as an equality, and the query is indexed under each of its values. A filter with no usable condition has the
+ * empty pattern, which matches every row. */
 #include "base/intervals.h"
 #include "engine/standing/internal.h"
 #include "sql/exec/reads.h"
@@ -17,7 +17,7 @@
 
 struct columns {
     int16_t pinned[PINNED_MAX], n_pinned;
-    int16_t bounded; /* -1: none */
+    int16_t bounded; /* column that is restricted to a range, or -1 if there is none */
 };
 struct shape {
     struct shape *next;
@@ -26,7 +26,7 @@ struct shape {
 };
 struct kl__standing_partition {
     struct shape *shapes;
-    struct kl__standing_place *places; /* never empty */
+    struct kl__standing_place *places; /* list of the partition's queries; never empty */
 };
 struct kl__standing_place {
     struct kl__standing_query *query;
@@ -68,15 +68,17 @@ static uint64_t mix_value(uint64_t hash, const struct kl_val *v) {
     return hash ^ hash >> 32;
 }
 
-/* ---- filing ---- */
+/* ---- adding and removing queries ---- */
 
-/* The columns and values that a query is filed by. */
+/* The columns and values under which a query is indexed. */
 struct demand {
     struct columns columns;
     const struct kl_range_values *pinned[PINNED_MAX], *bounded;
-    size_t n_hashes; /* 0: no row can match */
+    size_t n_hashes; /* number of buckets that the query is added to; 0 if no row can match */
 };
 
+/* Chooses the filter conditions to index: up to PINNED_MAX equalities, at most one of which is an IN list, and one
+ * range, preferably with both bounds. */
 static struct demand choose_columns(const struct kl_range_values *ranges) {
     struct demand d = {.columns.bounded = -1, .n_hashes = 1};
     for (const struct kl_range_values *r = ranges; r != NULL && d.n_hashes > 0; r = r->next) {
@@ -121,6 +123,8 @@ static void leave_shape(struct kl__standing_partition *p, struct shape *s) {
     free(s);
 }
 
+/* Adds the query's interval to the bucket of each combination of pinned values, and records the hashes in `node` for
+ * removal. */
 static void enter_buckets(struct kl__standing_index *x, struct kl__standing_place *place, const struct demand *d) {
     const struct kl_range_values *b = d->bounded;
     uint64_t hi = b != NULL && !b->hi.null ? kl_value_order(&b->hi) : UINT64_MAX;
@@ -191,7 +195,7 @@ void kl__standing_index_remove(struct kl__standing_index *x, struct kl__standing
     q->place = NULL;
 }
 
-/* ---- finding ---- */
+/* ---- lookup ---- */
 
 static void add_found(void *list, void *query) { kl__standing_list_add(list, query); }
 

@@ -1,46 +1,54 @@
-/* Shared by the files of this folder. */
+/* Internal declarations shared by the files that implement standing queries. See standing.h for the design. */
 #ifndef KL_ENGINE_STANDING_INTERNAL_H
 #define KL_ENGINE_STANDING_INTERNAL_H
 
 #include "engine/standing/standing.h"
 
 #define KL__STANDING_TARGET "standing"
-#define KL__STANDING_STEP_NS (2 * 1000000) /* of a writer, for one command of a timer or fill */
+#define KL__STANDING_STEP_NS (2 * 1000000) /* time limit on the writer thread for one command of a timer or backfill */
 #define KL__STANDING_LANES 1024
-/* The budget (base/steps.h) for matching one transaction in its commit, and for the backlog between two batches. */
+/* Budget in steps (base/steps.h) for matching one transaction during its commit, and for processing backlogs between
+ * two batches. */
 #define KL__STANDING_STEPS ((int64_t)KL_BRIEF_STEPS)
-#define KL__STANDING_ROW_STEPS 125 /* for decoding a row and finding its queries */
+#define KL__STANDING_ROW_STEPS 125 /* steps charged for decoding a row and finding its queries */
 
-/* A definition, bound. Counted. It is replaced as a whole when its record or its table changes. */
+/* A standing query: its definition and bound plan. It is reference counted, and is replaced by a new object when its
+ * record or its table changes. */
 struct kl__standing_query {
     _Atomic uint32_t refs;
-    struct kl_slice key, record; /* owned */
+    struct kl_slice key, record; /* copies of the definition's key and record in the store; owned */
     struct kl__standing_definition d;
-    struct kl_topic *topic; /* counted; NULL: dropped */
-    struct kl_bound bound;  /* plan NULL: it is broken */
-    char *error;            /* why */
-    uint64_t stamp;         /* of the entries that it writes */
-    uint64_t stamped;       /* kl__standing.stamps when it got a new stamp; its fill covers all earlier commits */
+    struct kl_topic *topic; /* target topic, with a reference held; NULL if the topic was dropped */
+    struct kl_bound bound;  /* bound query; the plan is NULL if the query is broken, that is, cannot be bound */
+    char *error;            /* reason why the query is broken, or NULL */
+    uint64_t stamp;         /* generation stamp that the query writes into its entries */
+    /* value of kl__standing.stamps when the query received a new stamp; its backfill covers all earlier commits */
+    uint64_t stamped;
     bool is_timed, is_grouped;
-    bool needs_barrier;      /* a writer of its rows may have been in a commit when it was made */
-    _Atomic bool is_counted; /* every row has an entry with the stamp: groups may be told */
-    _Atomic bool is_current; /* and the topic has all of the answer */
-    _Atomic bool is_behind;  /* commits pass it over, and say so in its record */
-    _Atomic bool has_failed; /* for a row */
-    _Atomic bool is_gone;    /* dropped or replaced */
-    _Atomic bool has_waited; /* the log has told of a fill that failed */
+    /* another writer thread may have been committing rows of the query when this object was created */
+    bool needs_barrier;
+    /* every row has an entry with the current stamp, so groups are complete and may be published */
+    _Atomic bool is_counted;
+    _Atomic bool is_current; /* the topic has received the query's complete result */
+    /* the query has missed changes; commits skip it and mark its record as needing a backfill */
+    _Atomic bool is_behind;
+    _Atomic bool has_failed; /* evaluating the query has failed for at least one row */
+    _Atomic bool is_gone;    /* the query was dropped, or this object was replaced */
+    _Atomic bool has_waited; /* a failed backfill has already been logged */
     _Atomic unsigned n_fills;
-    struct kl__standing_place *place; /* in the index, or NULL; guarded by the registry's lock */
+    struct kl__standing_place *place; /* the query's node in the index, or NULL; protected by the registry's lock */
 };
+/* Adds a reference to the query and returns it. */
 static inline struct kl__standing_query *kl__standing_ref(struct kl__standing_query *q) {
     q->refs++;
     return q;
 }
-/* Counted ones. */
+/* A growable list of queries that holds a reference to each. */
 struct kl__standing_list {
     struct kl__standing_query **at;
     size_t n, cap;
 };
+/* Appends a query to the list and adds a reference to it. */
 static inline void kl__standing_list_add(struct kl__standing_list *l, struct kl__standing_query *q) {
     KL_GROW(l->at, l->cap, l->n + 1);
     l->at[l->n++] = kl__standing_ref(q);
@@ -52,240 +60,299 @@ struct kl__standing_index {
 struct kl__standing {
     struct kl_engine *engine;
     pthread_rwlock_t lock;
-    /* guarded by lock */
-    struct kl_map by_id;  /* -> query */
-    struct kl_map owners; /* user, or empty -> struct kl_map: key -> query, counted */
-    struct kl_map topics; /* id -> struct kl_topic, counted: all of the catalog */
-    struct kl_map tables; /* "ns.name" that queries read -> see registry.c */
+    /* The following fields are protected by `lock`. */
+    struct kl_map by_id; /* maps a query ID to its query */
+    /* maps a user (empty for queries over all rows) to a struct kl_map from definition key to query, which holds the
+     * references */
+    struct kl_map owners;
+    struct kl_map topics; /* maps a topic ID to its struct kl_topic for every topic in the catalog; holds references */
+    struct kl_map tables; /* maps the "ns.name" of each table that queries read to its struct source (registry.c) */
     struct kl__standing_index index;
     struct kl_plan_cache *plans;
-    struct kl_map failures; /* shapes of texts that name a missing column -> the message, owned; as long as plans */
-    uint64_t version;       /* of the catalog that the queries are bound to */
-    struct kl_map littered; /* users, or empty, whose scope may have entries of dropped queries */
+    /* maps the fingerprint of each query text that names a missing column to its owned error message; cleared together
+     * with `plans` */
+    struct kl_map failures;
+    uint64_t version; /* version of the catalog that the queries are bound to */
+    /* set of users (empty for the shared scope) whose scope may contain entries of dropped queries */
+    struct kl_map littered;
     bool all_littered;
-    struct kl_map abandoned; /* keys of the markers of deferred transactions that no writer will finish: recover.c */
-    /* any thread */
-    _Atomic size_t n_queries, n_broken; /* the latter of those for all rows */
-    _Atomic bool has_work;              /* for the background */
-    _Atomic bool tends;                 /* the task is posted, or runs */
-    _Atomic uint64_t stamps;            /* number of new stamps that queries have been given */
+    struct kl_map abandoned; /* marker keys of the deferred transactions that no writer will finish (recover.c) */
+    /* The following fields may be accessed without the lock. */
+    /* n_broken counts only broken queries over all rows, not those of individual users */
+    _Atomic size_t n_queries, n_broken;
+    _Atomic bool has_work;   /* the background task has work to do */
+    _Atomic bool tends;      /* the background task is queued or running */
+    _Atomic uint64_t stamps; /* number of new generation stamps assigned to queries so far */
     struct kl_task tending;
-    _Atomic int64_t paid_until_ns[KL__STANDING_LANES]; /* see match.c */
-    struct kl__standing_alarms *alarms;                /* one a shard, of its writer */
+    /* leaky buckets that limit each user's matching time, indexed by a hash of the user (match.c) */
+    _Atomic int64_t paid_until_ns[KL__STANDING_LANES];
+    struct kl__standing_alarms *alarms; /* one per shard, each owned by the shard's writer thread */
     _Atomic size_t n_alarms;
-    struct kl__standing_writer *writers; /* by writer */
+    struct kl__standing_writer *writers; /* one per writer thread */
 };
-/* Owned by one writer. Writer 0 also uses it while that writer is paused. */
+/* State owned by one writer thread. Writer 0 also accesses it while the owning writer is paused. */
 struct kl__standing_writer {
     struct kl__standing_end {
-        size_t at;           /* in the writer's changes */
-        struct kl__cmd *cmd; /* that ends there */
-    } * ends;                /* of the batch being built */
+        size_t at;           /* index in the writer's list of changes at which a transaction ends */
+        struct kl__cmd *cmd; /* command whose changes end at that index */
+    } * ends;                /* transaction boundaries of the batch that is being built */
     size_t n_ends, cap_ends;
-    struct kl__standing_deferred *uncommitted; /* deferred by the commit under way, newest first */
-    struct kl_map backlogs;                    /* partition key -> struct kl__standing_backlog, owned */
-    struct kl__standing_backlog *first, *last; /* those that wait for their turn */
-    unsigned n_posted;                         /* the others */
-    int64_t steps;                             /* left for those */
+    struct kl__standing_deferred *uncommitted; /* transactions deferred by the commit in progress, newest first */
+    struct kl_map backlogs;                    /* maps a partition key to its struct kl__standing_backlog; owned */
+    struct kl__standing_backlog *first, *last; /* queue of the backlogs that are waiting to run */
+    unsigned n_posted;                         /* number of backlogs whose step has been posted */
+    int64_t steps;                             /* budget that remains for the posted steps */
 };
 
 /* ---- record.c ---- */
-enum kl__standing_kind { /* on disk */
+enum kl__standing_kind { /* these values are stored on disk as key bytes */
     KL__STANDING_MARKER = 'b',
     KL__STANDING_DEFINITION = 'q',
     KL__STANDING_STATE = 's',
     KL__STANDING_TIMER = 't',
-    /* of a state */
+    /* Subtypes of KL__STANDING_STATE: */
     KL__STANDING_CLOCK = 'c',
     KL__STANDING_GROUP = 'g',
     KL__STANDING_ROW = 'r',
 };
+/* Sets `k` to the prefix of all keys of the given kind in the scope. */
 void kl__standing_prefix(struct kl__standing_key *k, const struct kl_scope *scope, enum kl__standing_kind kind);
+/* Appends bytes to a key. They must fit. */
 void kl__standing_append(struct kl__standing_key *k, struct kl_slice bytes);
-/* kind 0: the prefix of all that the query has there. name: an encoded primary key, or keys of a group. */
+/* Builds the key of one of a query's state records in the scope. `name` is an encoded primary key or the encoded keys
+ * of a group. If `kind` is 0, builds the prefix of all of the query's state records instead. */
 void kl__standing_state_key(
     struct kl__standing_key *k, const struct kl_scope *scope, int64_t id, int kind, struct kl_slice name);
+/* Builds the key of the timer that is due at `due_us` for query `id` and the row with the encoded primary key `pk`. */
 void kl__standing_timer_key(
     struct kl__standing_key *k, const struct kl_scope *scope, int64_t due_us, int64_t id, struct kl_slice pk);
-/* Builds the key of the marker of a deferred transaction. seq: of its first deferred change. */
+/* Builds the key of a deferred transaction's marker. `seq` is the _seq of the transaction's first deferred change. */
 void kl__standing_marker_key(struct kl__standing_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq);
-/* The stored state of a row or group. Empty slices: there is none. */
+/* The stored state of one row or group of a query's result. An empty slice means that the field has no value. */
 struct kl__standing_entry {
     uint64_t stamp;
-    int64_t due_us;          /* of its timer; 0: it has none */
-    uint64_t rows;           /* of a group; of a row 1 while it is counted in one */
-    struct kl_slice key;     /* of its messages */
-    struct kl_slice told;    /* the topic has it with these columns: "{" and members of JSON */
-    struct kl_slice current; /* the same of a group as it is now */
-    struct kl_slice values;  /* slots of a row that is counted or has a timer; sums of a group */
+    int64_t due_us;          /* time at which the row's timer is due, or 0 if it has none */
+    uint64_t rows;           /* for a group, its number of rows; for a row, 1 while it is counted in a group */
+    struct kl_slice key;     /* message key under which the row or group is published */
+    struct kl_slice told;    /* columns that were last published to the topic: "{" followed by JSON members */
+    struct kl_slice current; /* current columns of a group, in the same format; they may not be published yet */
+    /* encoded slots of a row that is counted in a group or has a timer, or encoded sums of a group */
+    struct kl_slice values;
 };
+/* Appends the encoded entry to `out`. */
 void kl__standing_entry_encode(const struct kl__standing_entry *x, struct kl_buf *out);
+/* Decodes an entry, whose slices point into `record`. Returns false, leaving *ret unchanged, if the record is
+ * corrupt. */
 bool kl__standing_entry_decode(struct kl_slice record, struct kl__standing_entry *ret);
+/* Appends the encoded values of the columns (slots) that the plan reads from a row. */
 void kl__standing_slots_encode(const struct kl_plan *p, const struct kl_val *slots, struct kl_buf *out);
-/* They borrow from the bytes. NULL: these are damaged, or the arena is full. */
+/* Decodes slots into an array allocated in the arena. The values point into `bytes`. Returns NULL if the bytes are
+ * corrupt or the arena is full. */
 struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slice bytes, struct kl_arena *arena);
+/* Appends the encoded state of a group's `n` aggregates to `out`. */
 void kl__standing_sums_encode(const struct kl_standing_sum *sums, size_t n, struct kl_buf *out);
+/* Decodes the state of a group's `n` aggregates. Returns false if the bytes are corrupt. */
 bool kl__standing_sums_decode(struct kl_slice bytes, struct kl_standing_sum *ret, size_t n);
-/* The record that the batch has of this very query, in w->value. KL_E_NOT_FOUND: it was dropped. */
+/* Reads the query's definition through the writer's batch. *ret points into w->value. Returns KL_E_NOT_FOUND if the
+ * query was dropped, even if another query now has its name. */
 enum kl_rc kl__standing_definition_get(
     struct kl__writer *w, const struct kl__standing_query *q, struct kl__standing_definition *ret, struct kl_err *err);
 
-/* ---- index.c; under the registry's lock ---- */
+/* ---- index.c: the caller holds the registry's lock ---- */
+/* Adds a bound query to the index. `scratch` is used to evaluate the constants of its filter. */
 void kl__standing_index_add(struct kl__standing_index *x, struct kl__standing_query *q, struct kl_arena *scratch);
+/* Removes a query from the index. Does nothing if the query is not in it. */
 void kl__standing_index_remove(struct kl__standing_index *x, struct kl__standing_query *q);
-/* The queries of one user over a table, limited ones or the others; user empty: those for all rows. NULL. */
+/* Returns the set of a user's limited or unlimited queries over a table, or NULL if there are none. An empty `user`
+ * selects the queries over all rows. */
 struct kl__standing_partition *kl__standing_index_partition(
     const struct kl__standing_index *x, uint32_t table, struct kl_slice user, bool limited);
-/* Adds those whose filters the row may pass. */
+/* Appends to `out` the queries of `p` whose filters the row may satisfy. */
 enum kl_rc kl__standing_index_find(const struct kl__standing_index *x, const struct kl__standing_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl__standing_list *out);
+/* Appends all queries of `p` to `out`. */
 void kl__standing_index_list(const struct kl__standing_partition *p, struct kl__standing_list *out);
-struct kl_table *kl__standing_index_table(const struct kl__standing_partition *p); /* as its queries have it */
+/* Returns the table definition that the queries of `p` are bound to. */
+struct kl_table *kl__standing_index_table(const struct kl__standing_partition *p);
 
 /* ---- registry.c ---- */
-void kl__standing_unref(struct kl__standing_query *q); /* accepts NULL */
+/* Releases a reference and frees the query if it was the last one. Accepts NULL. */
+void kl__standing_unref(struct kl__standing_query *q);
+/* Releases all queries in the list and empties it. The caller still has to free l->at. */
 void kl__standing_list_clear(struct kl__standing_list *l);
-/* Counted; NULL. */
+/* Returns a new reference to the query with this ID, or NULL if there is none. Takes the registry's lock. */
 struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id);
+/* Returns a new reference to the query with this definition key, or NULL if there is none. Takes the registry's
+ * lock. */
 struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl_slice key);
-/* Returns q, or the query that has replaced it with the same stamp, counted. Returns NULL if there is none. */
+/* Returns a new reference to `q` or, if `q` was replaced, to its replacement, provided that the replacement has the
+ * same stamp and is not broken. Returns NULL otherwise. */
 struct kl__standing_query *kl__standing_successor(struct kl__standing *s, struct kl__standing_query *q);
-/* Returns whether a query was bound anew. */
+/* Rebinds the queries affected by a catalog change, using `draft` or, if it is NULL, the newest catalog. Returns true
+ * if any query was rebound. */
 bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft);
-enum kl_rc kl__standing_load(struct kl_engine *e, struct kl_err *err); /* before any other thread looks */
+/* Loads and binds all definitions from the store. Must be called before other threads use the registry. */
+enum kl_rc kl__standing_load(struct kl_engine *e, struct kl_err *err);
+/* Returns true if a query of the topic reads table `t`. May be called from any thread. */
 bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t topic);
+/* Releases all queries, topics, tables and cached plans that the registry holds. */
 void kl__standing_registry_deinit(struct kl__standing *s);
 
-/* ---- alarms.c: for each scope with timers, when to look at them; on the writer of its shard ---- */
+/* ---- alarms.c: when to next check the timers of each scope; runs on the writer of the scope's shard ---- */
 struct kl__standing_alarm {
     int64_t ring_us;
-    struct kl_slice from; /* no timer's key of the scope goes on with less behind its prefix; owned */
-    size_t place;         /* in the heap */
+    struct kl_slice from; /* lower bound of the scope's timer keys, without their common prefix; owned */
+    size_t place;         /* index in the heap */
     uint8_t user_len;
     char user[];
 };
 struct kl__standing_alarms {
     struct kl_map by_user;
-    struct kl__standing_alarm **heap; /* the earliest ring_us first */
+    struct kl__standing_alarm **heap; /* min-heap ordered by wakeup_us */
     size_t n, cap;
-    bool is_ringing; /* a command is under way */
+    bool is_ringing; /* a command that fires timers is in progress */
 };
-/* Sets the scope's alarm, or makes it earlier. */
+/* Creates the scope's alarm, or moves the existing one to `wakeup_us` and `from` where those are earlier. */
 void kl__standing_alarm_set(
     struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t ring_us);
-void kl__standing_alarm_note(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us); /* of a new timer */
-/* Takes the earliest if it rings by then. NULL. */
+/* Ensures that the scope's alarm fires no later than a new timer that is due at `due_us`. */
+void kl__standing_alarm_note(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us);
+/* Removes and returns the shard's earliest alarm if it is due by `now_us`, or returns NULL. The caller must free the
+ * alarm. */
 struct kl__standing_alarm *kl__standing_alarm_take(struct kl__standing *s, uint16_t shard, int64_t now_us);
+/* Frees an alarm that is no longer in a heap. */
 void kl__standing_alarm_free(struct kl__standing_alarm *a);
 
-/* ---- reconcile.c: on the writer of the scope, into its batch and publisher ---- */
-/* One commit's, or one command's. Zero it but for the first two. */
+/* ---- reconcile.c: runs on the scope's writer thread and writes to its batch and publisher ---- */
+/* State of the reconciliation work of one commit or command. Set `w` and `err`, and zero the other fields. */
 struct kl__standing_work {
     struct kl__writer *w;
     struct kl_err *err;
-    struct kl_scope scope; /* of the rows at hand */
+    struct kl_scope scope; /* scope of the rows that are being processed */
     struct kl_buf text;
-    struct kl_map touched; /* keys of the groups below */
+    struct kl_map touched; /* set of the keys in `groups` */
     struct kl__standing_touch {
-        struct kl__standing_query *query; /* counted */
-        struct kl_slice key;              /* owned */
-    } * groups;                           /* changed, and not published yet */
+        struct kl__standing_query *query; /* holds a reference */
+        struct kl_slice key;              /* key of the group's entry; owned */
+    } * groups;                           /* groups that have changed and are waiting to be published */
     size_t n_groups, cap_groups;
-    size_t n_published; /* leading groups that have been published and released */
-    int64_t steps;      /* left in the budget; the work is subtracted, and the caller decides when to stop */
+    size_t n_published; /* number of groups at the start of `groups` that have been published and released */
+    int64_t steps;      /* remaining budget; each operation subtracts its cost, and the caller decides when to stop */
 };
-/* A row as a query sees it. */
+/* A row's identity and the values that a query reads from it. */
 struct kl__standing_row {
-    struct kl_slice pk;         /* encoded */
-    struct kl_slice key;        /* of its messages */
-    const struct kl_val *slots; /* NULL: it is deleted */
+    struct kl_slice pk;         /* encoded primary key */
+    struct kl_slice key;        /* message key under which the row is published */
+    const struct kl_val *slots; /* values of the columns that the query reads, or NULL if the row is deleted */
 };
-/* Fills pk and key, in the arena, from the values of the primary key. */
+/* Computes ret->pk and ret->key from the values of the primary key, allocating them in the arena. */
 enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
     struct kl__standing_row *ret, struct kl_err *err);
-/* Returns whether the row needs no entry, now or later, and subtracts the cost from *budget. Any thread. */
+/* Returns true if the row does not match the query now and cannot start to match as time passes, so that it needs no
+ * entry. Subtracts the cost from *budget. May be called from any thread. */
 bool kl__standing_is_outside(
     const struct kl__standing_query *q, const struct kl_val *slots, struct kl_arena *arena, int64_t *budget);
+/* Evaluates the query for a row, publishes any difference from the row's entry, and updates the entry and its timer.
+ * Changed groups are published later, at the latest by kl__standing_work_end. */
 enum kl_rc kl__standing_reconcile(
     struct kl__standing_work *x, struct kl__standing_query *q, const struct kl__standing_row *row);
-/* Goes through the turns of a row that have come, if this timer is still its own. */
+/* Fires a row's timer: applies all time-based transitions of the row that are due. Does nothing if the row's entry no
+ * longer has this timer. */
 enum kl_rc kl__standing_ring(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us);
-/* At the end of a fill: a row with an older stamp leaves, a group is told as it is. name: as in its key. */
+/* Finalizes one entry at the end of a backfill: a row with an older stamp is removed from the result, and a group is
+ * published in its current state. `name` is the last part of the entry's key. */
 enum kl_rc kl__standing_settle(
     struct kl__standing_work *x, struct kl__standing_query *q, enum kl__standing_kind kind, struct kl_slice name);
-/* The query misses something of this commit: its record says that it needs a fill. */
+/* Records that the query misses changes of this commit, by clearing the stamp in its record so that it gets a backfill.
+ * Does nothing unless the query is limited. */
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q);
-/* Publishes the next changed group. There must be one. */
+/* Publishes the next changed group in x->groups. The caller must ensure that an unpublished group remains. */
 enum kl_rc kl__standing_publish_group(struct kl__standing_work *x);
-/* Tells of the groups that have changed, unless rc is an error. Returns the first error. */
+/* Publishes the remaining changed groups unless `rc` is an error, and frees the memory that `x` owns. Returns the first
+ * error. */
 enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc);
 
-/* ---- match.c: on the writer of the rows ---- */
-/* The matching of one transaction. It can be continued in a later command, with another work.w and work.err. */
+/* ---- match.c: runs on the writer thread of the changed rows ---- */
+/* State of matching one transaction's changes against the queries. The matching can be continued in a later command,
+ * with different work.w and work.err. */
 struct kl__standing_matching {
     struct kl__standing_work work;
     struct kl__standing *s;
     const struct kl_change *first, *end;
-    uint64_t stamps;                /* queries that were stamped later are skipped */
-    struct kl__standing_list found; /* the queries of the current change, by id */
-    size_t n_matched;               /* of these */
-    struct kl_map passed_over;      /* partitions whose limited queries have fallen behind */
-    const struct kl_change *named;  /* changes before it are in `last`; NULL: not begun */
-    struct kl_map last;             /* rows, by their keys in the store -> their last change; empty: each has one */
+    uint64_t stamps; /* queries that received their stamp after this value of kl__standing.stamps are skipped */
+    struct kl__standing_list found; /* queries found for the current change, sorted by ID */
+    size_t n_matched;               /* number of queries in `found` that have been processed */
+    struct kl_map passed_over;      /* partitions whose limited queries have fallen behind and are skipped */
+    const struct kl_change *named; /* first change not yet recorded in `last`, or NULL before preparation has started */
+    /* maps each row's key in the store to its last change; empty if no row changes more than once */
+    struct kl_map last;
 };
-/* Finds the last change of each row, as far as work.steps allows. Returns whether that is complete. It is optional:
- * kl__standing_match_change does the rest when it needs it. */
+/* Finds the last change of each row, as far as work.steps allows, and returns true once that is complete. Calling it is
+ * optional, because kl__standing_match_change does any remaining work when needed. */
 bool kl__standing_match_prepare(struct kl__standing_matching *m);
 /* Matches one change with its queries. Returns KL_E_COSTLY if work.steps runs out first; the next call then continues
  * with the same change, unless m->found has been cleared. */
 enum kl_rc kl__standing_match_change(struct kl__standing_matching *m, const struct kl_change *c);
 /* Publishes the remaining groups unless rc is an error, and frees what m owns. Returns the first error. */
 enum kl_rc kl__standing_match_end(struct kl__standing_matching *m, enum kl_rc rc);
+/* Returns the scope of the changed row. The result points to the change's user. */
 static inline struct kl_scope kl__standing_scope_of(const struct kl_change *c) {
     return (struct kl_scope){c->shard, c->table->type == KL_TABLE_USER ? KL_SCOPE_USER : KL_SCOPE_SHARED, c->user};
 }
 
-/* ---- backlog.c: on the writer of the rows ---- */
+/* ---- backlog.c: runs on the writer thread of the changed rows ---- */
 /* The changes of one transaction to one partition that are matched after their commit. */
 struct kl__standing_deferred;
-/* Returns whether the partition has deferred changes, which later ones must follow. */
+/* Returns true if the partition has deferred changes. Later changes must then be deferred too, to preserve their
+ * order. */
 bool kl__standing_has_backlog(const struct kl__standing *s, const struct kl_scope *scope, uint32_t table);
-/* Appends a deferred transaction, so far empty, to the backlog of the partition of `first`, and puts its marker into
- * the batch. The backlog owns it. cmd: the command that commits it, or NULL. */
+/* Appends an empty deferred transaction to the backlog of the partition of `first`, writes its marker to the batch and
+ * returns it. The backlog owns it. `cmd` is the command that commits the transaction, or NULL. */
 struct kl__standing_deferred *kl__standing_defer(
     struct kl__writer *w, const struct kl_change *first, struct kl__cmd *cmd);
-/* Appends a copy of a change. */
+/* Appends a copy of a change to a deferred transaction. Returns KL_E_TOO_LARGE if memory runs out. */
 enum kl_rc kl__standing_defer_change(struct kl__standing_deferred *d, const struct kl_change *c, struct kl_err *err);
-/* Takes over a changed group, which is published after the last change. */
+/* Takes ownership of a changed group, which is published after the transaction's last change has been matched. */
 void kl__standing_defer_group(struct kl__standing_deferred *d, struct kl__standing_touch group);
-/* Posts the next steps of the writer's backlogs. Between two batches. */
+/* Posts the next step of each of the writer's backlogs. Called between two batches. */
 void kl__standing_continue_backlogs(struct kl__writer *w);
 
 /* ---- recover.c ---- */
 /* Records that no writer will finish the deferred transaction with this marker. Any thread. */
 void kl__standing_abandon(struct kl__standing *s, struct kl_slice marker);
-/* Schedules fills for the queries of all abandoned transactions. The caller holds the registry's lock. */
+/* Schedules backfills for the queries of all abandoned transactions. The caller holds the registry's lock. */
 void kl__standing_recover(struct kl__standing *s);
-/* Reads the markers that an earlier run has left. Before the writers run. */
+/* Loads the markers that an earlier run of the server has left. Must be called before the writer threads start. */
 enum kl_rc kl__standing_markers_load(struct kl_engine *e, struct kl_err *err);
-/* Deletes the markers that are no longer needed. Blocks. */
+/* Deletes the markers of abandoned transactions whose queries are no longer behind. Blocks. */
 void kl__standing_markers_delete(struct kl__standing *s);
 
 /* ---- commit.c, backlog.c, timers.c: see shard/standing_ops.h ---- */
+/* Returns true if any query reads the user's partition of the table. */
 bool kl__standing_wants(struct kl_engine *e, uint32_t table, struct kl_slice user);
+/* Records that the transaction of command `c` ends at the writer's current last change. */
 void kl__standing_end_command(struct kl__writer *w, struct kl__cmd *c);
+/* Matches or defers the writer's changes before a commit, adding the resulting entries and messages to that commit. */
 enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err);
+/* Queues the transactions that the commit deferred and holds their commands if necessary, or discards them if the
+ * commit failed. */
 void kl__standing_end_commit(struct kl__writer *w, bool committed);
+/* Posts backlog steps and due timers between two batches. Returns the monotonic time in nanoseconds at which to call it
+ * again, or INT64_MAX. */
 int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns);
-enum kl_rc kl__standing_timers_load(struct kl_engine *e, struct kl_err *err); /* before the writers run */
+/* Sets an alarm for each scope that has stored timers. Must be called before the writer threads start. */
+enum kl_rc kl__standing_timers_load(struct kl_engine *e, struct kl_err *err);
 
-/* ---- fill.c; these block ---- */
+/* ---- backfill.c ---- */
+/* Runs a backfill for the query and, on success, marks it as current and updates its record. Blocks. After an error,
+ * the background task retries. */
 enum kl_rc kl__standing_fill_query(
     struct kl_engine *e, struct kl__standing_query *q, const struct kl_until *until, struct kl_err *err);
-/* Brings the record and memory of a query in line, in a commit that nobody waits for. */
+/* Posts a command that updates the query's record to match its in-memory state, and then reloads the query. Does not
+ * wait for the commit. */
 void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q);
-/* Removes the entries and timers of dropped queries. */
+/* Removes the entries and timers of dropped queries from the scope. Blocks. */
 enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err);
 
 #endif

@@ -1,11 +1,13 @@
-/* Matches the changes of a transaction with the queries. On the writer, in the commit (commit.c) or later (backlog.c).
+/* Matches a transaction's changes against the standing queries. Runs on the writer thread, either during the commit
+ * (commit.c) or later (backlog.c).
  *
- * The old and the new version of a row each find their queries in the index. A query that neither finds has no entry
- * for the row, and needs none. A query is shown the row as its transaction leaves it: versions in between were never in
- * any answer, and a row that is deleted and inserted again, as by UNDO or a rewrite of its table, has not left.
+ * Both the old and the new version of a row are looked up in the index. A query that neither lookup finds has no entry
+ * for the row and needs none. A query is evaluated on the row's final state in the transaction: intermediate versions
+ * were never part of any result, and a row that is deleted and inserted again, for example by UNDO or a table rewrite,
+ * does not leave the result.
  *
- * The limited queries of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that they
- * fall behind: commits pass them over, and a fill catches up in short steps between the writes of others. */
+ * The limited queries of one user may use one fifth of the writer's time, in bursts of up to 25 ms (a leaky bucket).
+ * Beyond that they fall behind: commits skip them, and a backfill catches up in short steps between other writes. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
@@ -13,15 +15,17 @@
 
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
-#define QUERY_NS_MAX 5000000 /* charged for one query and row: more is a thread that did not run */
+/* maximum time charged for one query and row; a longer time means that the thread was not running */
+#define QUERY_NS_MAX 5000000
 
 static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_err *err) {
     return kl_fail(err, rc, "row %lld of table %s cannot be read for its standing queries", (long long)c->seq,
         c->table->qualified.ptr);
 }
 
-/* With the lock. A version that the table cannot read any more is from before a change of the table in the same
- * transaction: the fill that follows makes up for it. */
+/* Adds the queries that the new or old version of the row may match to m->found. The caller holds the registry's lock.
+ * A version that cannot be decoded predates a schema change in the same transaction, and is skipped because the
+ * subsequent backfill covers it. */
 static void find_queries(
     struct kl__standing_matching *m, const struct kl__standing_partition *p, const struct kl_change *c) {
     const struct kl_table *t = kl__standing_index_table(p);
@@ -35,7 +39,8 @@ static void find_queries(
     }
 }
 
-/* False: the row cannot be read, or its table has no key. */
+/* Builds the primary key entry key that identifies the changed row. Returns false if the row cannot be read or its
+ * table has no primary key. */
 static bool name_change(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
     struct kl__writer *w = m->work.w;
     const struct kl_table *t = c->table;
@@ -54,7 +59,8 @@ static bool name_change(struct kl__standing_matching *m, const struct kl_change 
     return ok;
 }
 
-/* A row can have two changes only if one replaces a version of the same transaction, or an insert follows a delete. */
+/* Returns true if the transaction may change some row more than once. That requires a change that replaces a version
+ * from the same transaction, or an insert after a delete. */
 static bool may_repeat_rows(const struct kl__standing_matching *m) {
     bool repeats = false, has_deleted = false;
     int64_t first_seq = INT64_MAX;
@@ -96,7 +102,8 @@ static int compare_queries(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* is_new: the row had no entry before the transaction, or an earlier change has seen to it. */
+/* Reconciles one row with one query. `is_new` is true if the row had no entry before the transaction, or if an earlier
+ * change has already handled that entry. */
 static enum kl_rc match_query(
     struct kl__standing_matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
     const struct kl_plan *p = q->bound.plan;
@@ -123,7 +130,8 @@ static enum kl_rc match_query(
     return kl__standing_reconcile(&m->work, q, &row);
 }
 
-/* Charges the user with the time since *since_ns, which moves on. Returns whether the share is used up. */
+/* Charges the user for the time elapsed since *since_ns, and advances *since_ns to now. Returns true if the user's
+ * share of the writer's time is exhausted. */
 static bool charge_user(struct kl__standing *s, struct kl_slice user, int64_t *since_ns) {
     _Atomic int64_t *paid_until_ns = &s->paid_until_ns[kl_slice_hash(user) % KL__STANDING_LANES];
     int64_t now_ns = kl_clock_mono_ns(), paid_ns = *paid_until_ns;
@@ -140,8 +148,9 @@ static void sort_found(struct kl__standing_matching *m) {
     m->n_matched = 0;
 }
 
-/* Matches a change with the rest of m->found, which is in the order in which the queries were added. since_ns: for
- * charge_user. If it is NULL the queries are not limited, and the budget of steps applies: KL_E_COSTLY. */
+/* Matches a change against the remaining queries in m->found, in the order in which they were created. For limited
+ * queries, `since_ns` is passed to charge_user. If it is NULL, the budget of steps applies instead, and KL_E_COSTLY is
+ * returned when that runs out. */
 static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_change *c, int64_t *since_ns) {
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl__standing_query **found = m->found.at;
@@ -175,7 +184,8 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
     return rc != KL_OK && m->work.err->msg[0] == '\0' ? fail_row(c, rc, m->work.err) : rc;
 }
 
-/* Once the share is used up, all of them fall behind, and the rest of the commit costs them nothing. */
+/* Matches a change against the user's limited queries. Once the user's time share is exhausted, all of the partition's
+ * limited queries fall behind, and are skipped for the rest of the transaction. */
 static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl_change *c) {
     struct kl_key name;
     kl_key_partition(&name, &m->work.scope, c->table->id);

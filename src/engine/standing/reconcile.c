@@ -1,38 +1,42 @@
-/* Compares what a query says of a row with the row's entry, and writes the difference:
+/* Compares a query's current result for a row with the row's entry, and publishes the difference:
  *
- *     told     now                message
- *     -        columns            insert
- *     columns  other columns      update
- *     columns  -                  delete, with the columns that were told
+ *     published   current            message
+ *     -           columns            insert
+ *     columns     other columns      update
+ *     columns     -                  delete, with the columns that were last published
  *
- * A row for which an expression fails is told with `_error` in place of its columns: its write succeeds, and the
- * consumer hears of it.
+ * If an expression fails for a row, the row is published with `_error` instead of its columns. The write succeeds, and
+ * the consumer is notified of the error.
  *
- * Time. An entry has the next turn of its row, and the row's values. Before anything else happens to the row it goes
- * through the turns that have come, each at its own microsecond. So neither a late timer nor a write that overtakes it
- * loses a transition. The query's time in a scope never goes back behind its last transition there.
+ * Time conditions. An entry stores the row's values and the time of its next transition, when the filter may change its
+ * result. Before any other change is applied to the row, all transitions that are due are applied, each at its exact
+ * microsecond. No transition is therefore lost if a timer is late or a write arrives before it. Within a scope, a
+ * query's clock never goes back before its last transition there.
  *
- * Groups. A row that matches is counted in its group's entry, and keeps its values so that it can be taken out again.
- * Each group is told once, at the end of the work. Everything here is in the writer's scratch arena. */
+ * Groups. A matching row is counted in its group's entry, and its own entry keeps its values so that it can be
+ * subtracted later. Each changed group is published once, at the end of the work. All allocations here use the writer's
+ * scratch arena. */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-#define COLUMNS_MAX (KL_MESSAGE_MAX - 4096) /* bytes of JSON; the name of the query follows */
-#define LIMITED_COLUMNS_MAX (64u << 10)     /* the same of a limited query: a commit has room for those of all users */
-#define ENTRY_STEPS 1000                    /* for reading and writing an entry */
-#define BYTE_STEPS 2                        /* for each byte of an entry or a message */
-#define TIMED_FACTOR 10                     /* a condition on time is evaluated many times for one row */
+/* maximum size of a row's columns as JSON, leaving space for the query's name */
+#define COLUMNS_MAX (KL_MESSAGE_MAX - 4096)
+/* lower limit for limited queries, so that one commit can hold the messages of all users */
+#define LIMITED_COLUMNS_MAX (64u << 10)
+#define ENTRY_STEPS 1000 /* steps charged for reading and writing an entry */
+#define BYTE_STEPS 2     /* steps charged for each byte of an entry or message */
+#define TIMED_FACTOR 10  /* cost multiplier for time conditions, which are evaluated many times per row */
 
-/* An entry while it is worked on. */
+/* An entry that has been loaded for modification. */
 struct item {
     struct kl__standing_work *x;
     struct kl__standing_query *q;
     struct kl__standing_key key;
-    struct kl_slice stored; /* ptr NULL: it has no record */
+    struct kl_slice stored; /* the entry's record as read from the store; ptr is NULL if there was none */
     struct kl__standing_entry entry;
     int64_t stored_due_us;
-    bool has_turned; /* it has entered, changed or left */
+    bool has_turned; /* the row has entered the result, changed, or left the result */
 };
 
 static struct kl_batch *batch_of(const struct kl__standing_work *x) {
@@ -43,14 +47,14 @@ static enum kl_rc no_room(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
 }
 
-/* Subtracts what the expressions of q have used of `steps` from the budget, and renews `steps`. Operators on short
- * values charge nothing themselves, so each byte of the query's text counts as one step. */
+/* Subtracts the steps that the query's expressions have used from *budget, and resets `steps`. Operators on short
+ * values do not charge any steps themselves, so each byte of the query text counts as one step. */
 static void charge_steps(int64_t *budget, const struct kl__standing_query *q, struct kl_steps *steps) {
     *budget -= KL_BRIEF_STEPS - steps->left + (int64_t)q->d.text.len * (q->is_timed ? TIMED_FACTOR : 1);
     *steps = kl_steps_brief();
 }
 
-/* Moves x->text into the arena. */
+/* Copies x->text into the scratch arena, clears it, and charges steps for its size. */
 static enum kl_rc keep_text(struct kl__standing_work *x, struct kl_slice *ret) {
     x->steps -= (int64_t)x->text.len * BYTE_STEPS;
     *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
@@ -58,9 +62,10 @@ static enum kl_rc keep_text(struct kl__standing_work *x, struct kl_slice *ret) {
     return ret->ptr != NULL ? KL_OK : no_room(x->err);
 }
 
-/* ---- names of rows and groups ---- */
+/* ---- keys of rows and groups ---- */
 
-/* The text of one value; else a JSON object with the names, or (names NULL) an array. */
+/* Appends a message key. A single non-null value is written as text. Otherwise the values are written as a JSON object
+ * with the given names, or as a JSON array if `names` is NULL. */
 static void put_key_text(const struct kl_val *vals, const char *const *names, size_t n, struct kl_buf *out) {
     if (n == 1 && !vals[0].null) {
         kl_val_to_text(&vals[0], out);
@@ -97,7 +102,8 @@ enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *
 
 /* ---- entries ---- */
 
-/* it->key is set. A damaged entry counts as none: the row is told once more, and its writes go on. */
+/* Loads the entry with key it->key. A corrupt entry is logged and treated as missing, so the row is published again and
+ * writes to it still succeed. */
 static enum kl_rc read_item(struct item *it) {
     struct kl__standing_work *x = it->x;
     x->steps -= ENTRY_STEPS;
@@ -114,7 +120,8 @@ static enum kl_rc read_item(struct item *it) {
     return KL_OK;
 }
 
-/* Of an older stamp only what was told is of use. */
+/* Converts an entry with an older stamp to the query's current stamp, keeping only its message key and last published
+ * columns. */
 static void adopt_item(struct item *it) {
     const struct kl__standing_entry old = it->entry;
     if (old.stamp != it->q->stamp) {
@@ -122,6 +129,7 @@ static void adopt_item(struct item *it) {
     }
 }
 
+/* Writes the entry to the batch if it has changed, or deletes it if it has no state left. */
 static enum kl_rc write_item(struct item *it) {
     struct kl__standing_work *x = it->x;
     const struct kl__standing_entry *en = &it->entry;
@@ -143,6 +151,7 @@ static enum kl_rc write_item(struct item *it) {
 
 /* ---- messages ---- */
 
+/* Adds a message to the writer's publisher. The message contains the entry's published columns and the query's name. */
 static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     struct kl__standing_work *x = it->x;
     const struct kl_select *s = it->q->bound.plan != NULL ? it->q->bound.plan->select : NULL;
@@ -168,7 +177,9 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     return rc;
 }
 
-/* columns empty: it is not in the answer. The key of an entry changes only with the table's primary key. */
+/* Publishes the difference between the entry's last published columns and `columns`, which is empty if the row or group
+ * is not in the result. A changed key is published as a delete and an insert, which happens only if the table's primary
+ * key has changed. */
 static enum kl_rc tell_item(struct item *it, struct kl_slice key, struct kl_slice columns) {
     struct kl__standing_entry *en = &it->entry;
     if (en->told.len > 0 && (columns.len == 0 || !kl_slice_eq(key, en->key))) {
@@ -184,7 +195,8 @@ static enum kl_rc tell_item(struct item *it, struct kl_slice key, struct kl_slic
     return publish_item(it, change);
 }
 
-/* The columns of a row or group, or with a failure its `_error`. */
+/* Builds the JSON columns of a row or group in *ret. If `failure` is an error or the projection fails, builds an
+ * `_error` member instead. */
 static enum kl_rc make_columns(
     struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *why, struct kl_slice *ret) {
     struct kl__standing_work *x = it->x;
@@ -220,7 +232,8 @@ static void touch_group(struct item *group) {
     }
 }
 
-/* Sets the key of the row's group, and its key for messages. KL_E_DECLINED: an expression has failed, see `why`. */
+/* Computes the entry key and the message key of the row's group. Returns KL_E_DECLINED, with the error in `row_err`, if
+ * an expression fails. */
 static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *why) {
     struct kl__standing_work *x = group->x;
     const struct kl_plan *p = group->q->bound.plan;
@@ -237,8 +250,9 @@ static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_s
     return keep_text(x, ret_key);
 }
 
-/* Counts ev->row into its group or out of it; sign 0, without a row: makes sure of the only group of a query without
- * GROUP BY. KL_E_DECLINED: an expression has failed for the row, see `why`, and nothing has changed. */
+/* Adds ev->row to its group if `sign` is 1, or subtracts it if `sign` is -1. If `sign` is 0, no row is needed, and the
+ * single group of a query without GROUP BY is created if it is missing. Returns KL_E_DECLINED, with the error in
+ * `row_err` and nothing changed, if an expression fails for the row. */
 static enum kl_rc count_row(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_eval *ev, int sign, struct kl_err *why) {
     const struct kl_plan *p = q->bound.plan;
@@ -338,7 +352,8 @@ static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
                               KL_FMT(it->q->d.name), it->q->topic->qualified.ptr);
 }
 
-/* The row has these values at that moment. slots NULL: it is deleted. */
+/* Evaluates the query for a row that has the values `slots` at time `at_us`, updates the row's entry and group, and
+ * publishes any difference. `slots` is NULL if the row is deleted. */
 static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct kl_val *slots, int64_t at_us) {
     struct kl__standing_work *x = it->x;
     struct kl__standing_query *q = it->q;
@@ -405,7 +420,8 @@ static void move_timer(struct item *it, struct kl_slice pk) {
     }
 }
 
-/* The entry is read. row NULL: only time has passed, until `until_us` at least. */
+/* Applies the due transitions to an entry that is already loaded, then applies `row`, and writes the entry and its
+ * timer. If `row` is NULL, only time advances, to at least `until_us`. */
 static enum kl_rc update_row(
     struct item *it, struct kl_slice pk, const struct kl__standing_row *row, int64_t until_us) {
     struct kl__standing_work *x = it->x;
@@ -444,7 +460,8 @@ enum kl_rc kl__standing_reconcile(
     return update_row(&it, row->pk, row, 0);
 }
 
-/* An entry of an older stamp cannot be read. It loses its timer, and the fill gives it another. */
+/* The values of an entry with an older stamp cannot be decoded. Such an entry only loses its timer, and the backfill
+ * sets a new one. */
 enum kl_rc kl__standing_ring(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us) {
     struct item it;
@@ -485,7 +502,9 @@ enum kl_rc kl__standing_settle(
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
     struct kl__standing_definition d;
     if (!q->d.is_limited) {
-        return KL_OK; /* its record is in another scope; the marker that has put it behind stands in (recover.c) */
+        /* the query's record may be in another scope; the marker that put the query behind requests the backfill
+         * instead (recover.c) */
+        return KL_OK;
     }
     enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);
     q->is_behind = true;

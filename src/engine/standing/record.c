@@ -1,18 +1,19 @@
-/* Keys and records of standing queries. All lie in the dead family behind `scope | KL_QUERIES_ID`, so that erasure
- * reaches them. Integers in keys are big-endian, the others little-endian; `s` is a LEB128 length and bytes.
+/* Keys and records of standing queries. All are stored in KL_CF_DEAD under the prefix `scope | KL_QUERIES_ID`, so that
+ * erasing a user removes them. Integers are big-endian in keys and little-endian in values. `s` is a LEB128 length
+ * followed by that many bytes.
  *
- *   'b' | table id u32 | _seq i64           empty: the marker of a deferred transaction (backlog.c); since format 4
- *   'q' | topic id u32 | name               a definition, in its user's scope or the shared one:
+ *   'b' | table id u32 | _seq i64           marker of a deferred transaction (backlog.c); empty value; since format 4
+ *   'q' | topic id u32 | name               definition, in its user's scope or the shared scope:
  *                                           u8 1 | u8 flags | id i64 | created i64 | stamp u64 | table id u32 |
  *                                           table version u32 | s text | s namespace | s table's namespace | s table
- *   's' | query id i64 | 'r' | primary key  an entry, in the scope of the row:
- *   's' | query id i64 | 'g' | group keys   u8 1 | stamp u64 | due i64 | varint rows | s key | s told | s current |
- *                                           s values
- *   's' | query id i64 | 'c'                i64: the query's time in this scope is at least this
- *   't' | due i64 | query id | primary key  empty: a timer
+ *   's' | query id i64 | 'r' | primary key  entry of a row or group, in the scope of the row:
+ *   's' | query id i64 | 'g' | group keys   u8 1 | stamp u64 | due i64 | varint rows | s key | s published |
+ *                                           s current | s values
+ *   's' | query id i64 | 'c'                i64: lower bound of the query's clock in this scope
+ *   't' | due i64 | query id | primary key  timer; empty value
  *
- * Values of a row: for each slot u8 0 for NULL, or 1 and kl_val_encode. Of a group: for each aggregate count i64 |
- * twice u8 scale | sum i128. */
+ * For a row, `values` holds each slot as u8 0 for NULL, or as u8 1 followed by kl_val_encode. For a group, it holds
+ * each aggregate as count i64, followed by two sums that are each u8 scale | i128. */
 #include "engine/scan/user_records.h"
 #include "engine/standing/internal.h"
 #include "sql/plan/standing.h"
@@ -226,7 +227,8 @@ struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slic
         struct kl_val v = kl_val_null(type.id);
         ok = kl_read_u8(&r) == 0 || kl_val_decode(&r, type, &v);
         slots[i] = v;
-        ok = ok && (type.id != KL_T_EMBEDDING || kl_val_dup(arena, &v, &slots[i])); /* aligns its floats */
+        /* copying an embedding aligns its floats */
+        ok = ok && (type.id != KL_T_EMBEDDING || kl_val_dup(arena, &v, &slots[i]));
     }
     return ok && !r.failed && r.ptr == r.end ? slots : NULL;
 }

@@ -1,21 +1,22 @@
-/* Recovers from deferred transactions (backlog.c) that were not matched to the end: after a crash, a change of the
- * leader or a failed commit.
+/* Recovers from deferred transactions (backlog.c) whose matching was not completed because of a crash, a leader change
+ * or a failed commit.
  *
- * The marker of such a transaction names its partition. All queries of that partition are set behind, so that the
- * background removes the stamp from their records and then fills them. The marker is deleted once no such query is
- * behind: from then on the records themselves ask for the fill. */
+ * The marker of such a transaction identifies its partition. All queries of that partition are marked as behind, so
+ * that the background task clears the stamp in their records and then backfills them. The marker is deleted once none
+ * of those queries is behind, because from then on the records themselves show that a backfill is needed. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-/* Returns the scope of a marker, which borrows from it. */
+/* Parses a marker key, sets *ret_table and returns the scope, which points into `marker`. */
 static struct kl_scope parse_marker(const struct kl_engine *e, struct kl_slice marker, uint32_t *ret_table) {
     struct kl_scope scope;
     struct kl_slice rest;
     struct kl_reader r;
     uint32_t id;
-    KL_ASSERT(kl_key_parse(marker, &scope, &id, &rest) == KL_OK); /* the prefix was built from a scope */
+    /* cannot fail, because the key's prefix was built from a scope */
+    KL_ASSERT(kl_key_parse(marker, &scope, &id, &rest) == KL_OK);
     kl_reader_init(&r, kl_slice_from(rest, 1));
     *ret_table = kl_read_be32(&r);
     return kl__standing_scope(e, scope.user);
@@ -85,7 +86,7 @@ struct deletion {
     struct kl_slice marker;
 };
 
-/* Deletes the marker unless one of its queries is still behind: KL_E_AGAIN. */
+/* Deletes the marker, or returns KL_E_AGAIN if one of its queries is still behind. */
 static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct deletion *x = KL_CONTAINER_OF(c, struct deletion, awaited.cmd);
     struct kl__standing *s = w->engine->standing;

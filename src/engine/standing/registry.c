@@ -1,8 +1,10 @@
-/* All standing queries, in memory and bound. The store is the truth: a record is read again after each change.
+/* The in-memory registry of all standing queries and their bound plans. The store is authoritative, so a record is read
+ * again after each change.
  *
- * A query follows the table of its name. When that changes, the query is bound anew; if the record's stamp is of
- * another table or version, the query takes a new stamp and waits for a fill. A query that cannot be bound is broken
- * until its table changes again. Its entries stay, so that the fill tells just what happened meanwhile. */
+ * A query refers to its table by name, and is rebound when the table with that name changes. If the stamp in its record
+ * belongs to another table or schema version, the query gets a new stamp and waits for a backfill. A query that cannot
+ * be bound is broken until its table changes again. Its entries are kept, so that the eventual backfill publishes only
+ * the changes made in the meantime. */
 #include "engine/standing/internal.h"
 
 #include <stdio.h>
@@ -13,11 +15,11 @@
 #define NAME_BYTES 160
 #define UNDEFINED_COLUMN "42703"
 
-/* A name that queries read. */
+/* A table name that at least one query reads. */
 struct source {
-    struct kl_table *table; /* counted; NULL: there is none of this name */
+    struct kl_table *table; /* current table with this name, with a reference held, or NULL if there is none */
     size_t ns_len;
-    struct kl_map topics; /* id -> number of its queries; never empty */
+    struct kl_map topics; /* maps a topic ID to the number of its queries that read this name; never empty */
     bool has_changed;
 };
 
@@ -48,8 +50,8 @@ void kl__standing_list_clear(struct kl__standing_list *l) {
     }
 }
 
-/* A user's query over a SHARED table would run in everybody's commits, and policies could change its answer without a
- * change of its rows. */
+/* A user's query may not read a SHARED table, because it would run in the commits of all users, and policies could
+ * change its result without any row changing. */
 enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err) {
     enum kl_role role = d->user.len > 0 ? KL_ROLE_USER : KL_ROLE_SYSTEM;
@@ -67,7 +69,7 @@ enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_
     return KL_E_UNSUPPORTED;
 }
 
-/* In one allocation with what they borrow. */
+/* Returns a deep copy of the values in a single allocation, which the caller must free. */
 static struct kl_val *copy_values(const struct kl_val *vals, size_t n) {
     size_t size = n * sizeof(*vals);
     for (size_t i = 0; i < n; i++) {
@@ -86,7 +88,8 @@ static struct kl_val *copy_values(const struct kl_val *vals, size_t n) {
     return copy;
 }
 
-/* The text without its literals, and what else a name depends on. */
+/* Appends the query's fingerprint to `out` and returns it: the default namespace, followed by the tokens of the text
+ * with literals blanked out. */
 static struct kl_slice put_shape(const struct kl__standing_definition *d, struct kl_buf *out) {
     struct kl_lexer scan;
     struct kl_tok t;
@@ -99,8 +102,9 @@ static struct kl_slice put_shape(const struct kl__standing_definition *d, struct
     return kl_buf_view(out);
 }
 
-/* The plan cache keeps no failures. Without these, a dropped column would cost a parse for each query that names it,
- * while all writers wait. */
+/* Binds a query, unless a query with the same fingerprint has already failed on a missing column. The plan cache does
+ * not store failures, so dropping a column would otherwise cost one parse for each query that names it, while all
+ * writers wait. */
 static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__standing_definition *d,
     struct kl_cat *cat, struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_buf shape = {0};
@@ -115,8 +119,8 @@ static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__st
     return rc;
 }
 
-/* A text that a user has written may take milliseconds to bind, while all writers wait. So `known` is used where it
- * is of this query and table. */
+/* Binds the query and adds it to the index, or stores the error in q->error. Binding user-written text can take
+ * milliseconds while all writers wait, so `prebound` is reused if it belongs to the same query and table. */
 static void bind_query(
     struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat, const struct kl__standing_known *known) {
     const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
@@ -149,7 +153,8 @@ static void bind_query(
     kl_arena_deinit(&arena);
 }
 
-/* A broken query has a fill of its own once its table is gone: all of its rows have left then. */
+/* Returns true if the query's record shows that no backfill is needed. A broken query needs one only after its table
+ * has been dropped, to publish that all rows have left the result. */
 static bool is_filled(const struct kl__standing_query *q, const struct kl_cat *cat) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     if (t == NULL) {
@@ -164,7 +169,8 @@ static bool is_only_writer(const struct kl_engine *e, const struct kl__standing_
                             (q->d.user.len > 0 && kl__standing_scope(e, q->d.user).shard % e->n_writers == w->index));
 }
 
-/* NULL: the record is damaged. */
+/* Creates and binds a query from its record, and returns it with one reference. Returns NULL if the record is
+ * corrupt. */
 static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_slice key, struct kl_slice record,
     struct kl_cat *cat, const struct kl__standing_known *known) {
     struct kl__standing_query *q = kl_xcalloc(1, sizeof(*q) + key.len + record.len);
@@ -191,7 +197,7 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
     return q;
 }
 
-/* ---- entering and leaving; with the lock ---- */
+/* ---- adding and removing queries; the caller holds the lock ---- */
 
 static void count_query(struct kl__standing *s, struct source *source, const struct kl__standing_query *q, int by) {
     uintptr_t n = (uintptr_t)kl_map_get(&source->topics, topic_key(&q->d.topic)) + (uintptr_t)by;
@@ -204,6 +210,7 @@ static void count_query(struct kl__standing *s, struct source *source, const str
     s->n_broken += q->error != NULL && q->d.user.len == 0 ? (size_t)by : 0;
 }
 
+/* Adds a query to the registry's maps, which take over the caller's reference. */
 static void enter_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
     char room[NAME_BYTES];
     struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
@@ -226,6 +233,7 @@ static void enter_query(struct kl__standing *s, struct kl__standing_query *q, co
     kl_map_put(&s->by_id, id_key(&q->d.id), q);
 }
 
+/* Removes a query from the index and the registry's maps, marks it as removed and releases the registry's reference. */
 static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
     char room[NAME_BYTES];
     struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
@@ -260,7 +268,8 @@ static struct kl__standing_known known_of(const struct kl__standing_query *q) {
     return (struct kl__standing_known){q->d.id, q->bound};
 }
 
-/* record.ptr NULL: there is none. */
+/* Adds, replaces or removes the query with this key so that the registry matches its record. record.ptr is NULL if the
+ * record does not exist. */
 static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat,
     const struct kl__standing_known *known) {
     struct kl__standing_query *old = find_query(s, key);
@@ -273,7 +282,8 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
     if (old != NULL && q != NULL && q->d.id == old->d.id) {
         q->has_failed |= old->has_failed;
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
-        if (old->is_behind && q->d.stamp != 0 && !s->engine->follows) { /* its record does not ask for a fill yet */
+        if (old->is_behind && q->d.stamp != 0 && !s->engine->follows) {
+            /* the record does not show the need for a backfill yet, so the query stays behind */
             q->is_behind = s->has_work = true;
         }
     } else if (old != NULL && !s->engine->follows) {
@@ -289,7 +299,7 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
     }
 }
 
-/* Each gets its record again, with what the catalog has now. */
+/* Replaces each query in the list with a new one that is bound against `cat`, and frees the list. */
 static void bind_again(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
     size_t n_broken = 0;
     for (size_t i = 0; i < list->n; i++) {
@@ -310,7 +320,7 @@ static void bind_again(struct kl__standing *s, struct kl__standing_list *list, s
     free(list->at);
 }
 
-/* ---- the catalog ---- */
+/* ---- catalog changes ---- */
 
 static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *cat) {
     struct kl__standing_key prefix;
@@ -326,7 +336,8 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
     }
 }
 
-/* CREATE TOPIC .. FROM QUERY commits the query with the topic. Returns whether a topic is gone. */
+/* Updates s->topics from the catalog, and loads the queries of new topics, because CREATE TOPIC ... FROM QUERY commits
+ * a query together with its topic. Returns true if a topic was dropped. */
 static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
     const struct kl_map_entry *en;
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
@@ -347,7 +358,8 @@ static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
     return is_gone;
 }
 
-/* Returns whether one has changed, or has no table: that one may have been dropped under another name. */
+/* Resolves each source name in the catalog again. Returns true if any table has changed or any name has no table,
+ * because that table may have been renamed earlier and dropped now. */
 static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
     const struct kl_map_entry *en;
     bool any = false;
@@ -367,7 +379,8 @@ static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
     return any;
 }
 
-/* A draft's version may be given to another catalog later, so no plan outlives a change. */
+/* Discards all cached plans and bind failures. No plan may outlive a catalog change, because a draft's version number
+ * may later be reused by another catalog. */
 static void forget_plans(struct kl__standing *s) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&s->failures, &it)) != NULL;) {
@@ -378,6 +391,8 @@ static void forget_plans(struct kl__standing *s) {
     s->plans = kl_plan_cache_new(PLANS_MAX);
 }
 
+/* Brings the registry up to date with `cat`, and rebinds the queries whose table has changed or whose topic was
+ * dropped. Returns true if any query was rebound. */
 static bool follow_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_draft) {
     struct kl__standing_list stale = {0};
     const struct kl_map_entry *en;
@@ -412,7 +427,7 @@ bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
     return any;
 }
 
-/* ---- the store ---- */
+/* ---- loading from the store ---- */
 
 void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known) {
     struct kl__standing *s = e->standing;
@@ -420,7 +435,8 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
     struct kl_err err;
     pthread_rwlock_wrlock(&s->lock);
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    if (kl_cat_version(cat) != s->version) { /* it is published, and the writer that tells of it is on its way */
+    if (kl_cat_version(cat) != s->version) {
+        /* a newer catalog is published, but its writer has not refreshed the registry yet */
         follow_catalog(s, cat, false);
         s->version = kl_cat_version(cat);
     }
@@ -468,7 +484,8 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
     free(all.at);
 }
 
-/* A stamp that this server began to fill in an earlier lead may have been overwritten in part since. */
+/* Queries with an incomplete backfill get a new stamp, because another leader may have overwritten some of the entries
+ * that this node wrote during an earlier term. */
 void kl__standing_lead(struct kl_engine *e) {
     struct kl__standing *s = e->standing;
     struct kl__standing_list unfilled = {0};
@@ -505,7 +522,7 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
     kl_plan_cache_free(s->plans);
 }
 
-/* ---- looking ---- */
+/* ---- lookup ---- */
 
 size_t kl__standing_count(const struct kl_engine *e) { return e->standing->n_queries; }
 

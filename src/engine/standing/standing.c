@@ -1,18 +1,20 @@
-/* Start and end, and the work in the background: fills that no statement waits for, records that have to follow memory,
- * and the entries of dropped queries. It runs on the thread that builds indexes, one query after the other. */
+/* Startup, shutdown and background maintenance of standing queries. Maintenance runs the backfills that no statement
+ * waits for, updates records to match the in-memory state, and removes the entries of dropped queries. It runs on the
+ * index build thread, one query at a time. */
 #include "engine/scan/scan.h"
 #include "engine/shard/standing_ops.h"
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-/* ---- in the background ---- */
+/* ---- background maintenance ---- */
 
 static bool needs_storing(const struct kl__standing_query *q) {
     return q->topic == NULL || q->is_behind ||
            (q->is_current && (q->stamp != q->d.stamp || q->has_failed != q->d.has_failed));
 }
 
+/* Updates the record of each query that needs it, and backfills each query that is not current. */
 static void tend_queries(struct kl__standing *s) {
     const struct kl_until until = {.cancelled = &s->engine->stopping};
     struct kl__standing_list list = {0};
@@ -46,6 +48,8 @@ static enum kl_rc clean_scope(void *ctx, const struct kl_scope *scope, struct kl
     return kl__standing_clean(ctx, scope, err);
 }
 
+/* Removes the entries of dropped queries from the scopes that are marked for cleanup. After a failure, marks all scopes
+ * so that the next run retries. */
 static void clean_scopes(struct kl__standing *s) {
     struct kl_engine *e = s->engine;
     const struct kl_map_entry *en;
@@ -85,7 +89,7 @@ void kl__standing_look(struct kl_engine *e) {
     }
 }
 
-/* ---- a server that follows another one ---- */
+/* ---- on a follower ---- */
 
 void kl__standing_follow(
     struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys) {
@@ -101,7 +105,8 @@ void kl__standing_follow(
         kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
         pthread_rwlock_wrlock(&e->standing->lock);
         if (op->kind == KL_OP_PUT) {
-            kl_map_put(&e->standing->abandoned, kl_key_view(&key), e); /* if this server leads before it is deleted */
+            /* needed for recovery if this node becomes the leader before the marker is deleted */
+            kl_map_put(&e->standing->abandoned, kl_key_view(&key), e);
         } else {
             kl_map_del(&e->standing->abandoned, kl_key_view(&key));
         }
@@ -113,7 +118,7 @@ void kl__standing_follow(
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
     if (kl__standing_refresh(e->standing, draft) && draft == NULL) {
@@ -127,7 +132,8 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
     s->engine = e;
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
-    s->writers = kl_xcalloc(e->n_shards, sizeof(*s->writers)); /* there are no more writers than shards */
+    /* sized by the shard count, which is at least the writer count */
+    s->writers = kl_xcalloc(e->n_shards, sizeof(*s->writers));
     s->tending.run = run_tending;
     s->plans = kl_plan_cache_new(0);
     s->has_work = s->all_littered = true;

@@ -1,16 +1,17 @@
-/* Standing queries: SELECTs whose answers feed topics (docs/standing-queries.md, docs/adr/077).
+/* Standing queries: SELECT statements whose result changes are published to topics (docs/standing-queries.md,
+ * docs/adr/077).
  *
- * For each row and group of an answer the store has an entry: what the topic was told last. Work on a row
- * compares its entry with what the query says now, and commits the difference as a message, with the new entry
- * (reconcile.c). Doing that twice tells nothing twice. Three kinds of work do it:
+ * For each row and group of a result, the store holds an entry with the columns that were last published. Reconciling a
+ * row compares its entry with the query's current result, and commits the difference as a message together with the new
+ * entry (reconcile.c). This is idempotent: repeating it publishes no duplicates. Three things trigger it:
  *
- *   a commit   for the rows that it changes, with the queries that their values find         match.c, index.c
- *              and, past its budget of steps, between the following commits                  commit.c, backlog.c
- *   a timer    for a row whose condition of time turns; entries keep the values for that      timers.c
- *   a fill     for all rows, when a query is new, or its table was altered or restored        fill.c
+ *   a commit     for the rows that it changes, with the queries found by their values        match.c, index.c
+ *                and, if that exceeds its budget of steps, between later commits             commit.c, backlog.c
+ *   a timer      for a row whose time condition changes; its entry keeps the row's values    timers.c
+ *   a backfill   for all rows, when a query is new or its table was altered or restored      backfill.c
  *
- * Definitions are records in the scope of their user, or in the shared one, and in no snapshot of the catalog. Every
- * server has them all in memory (registry.c), so that a new leader goes on at once. */
+ * Definitions are stored as records in their user's scope or in the shared scope, and are not part of the catalog.
+ * Every node keeps all of them in memory (registry.c), so that a new leader can continue immediately. */
 #ifndef KL_ENGINE_STANDING_STANDING_H
 #define KL_ENGINE_STANDING_STANDING_H
 
@@ -18,20 +19,22 @@
 #include "sql/standing.h"
 #include "engine/scan/user_records.h"
 
-#define KL__STANDING_MAX 1000000 /* queries of one server */
+#define KL__STANDING_MAX 1000000 /* maximum number of standing queries per server */
 
 /* ---- definitions (record.c) ---- */
 struct kl__standing_definition {
     uint32_t topic;
-    struct kl_slice user; /* empty: it is for all rows */
+    struct kl_slice user; /* user whose rows the query reads, or empty if it reads all rows */
     struct kl_slice name;
-    int64_t id; /* never that of another query */
+    int64_t id; /* unique ID that is never reused */
     int64_t created_us;
-    bool is_limited;                      /* a user's, in a topic with user_queries: it gets a share of the writer */
-    bool has_failed;                      /* for some row */
-    struct kl_slice text, ns;             /* ns: of unqualified names */
-    struct kl_slice table_ns, table_name; /* that it reads */
-    /* The entries with this stamp are the whole answer, over this version of this table; stamp 0: not yet. */
+    /* a user's query in a topic with the option user_queries; it may use only a limited share of the writer's time */
+    bool is_limited;
+    bool has_failed;          /* evaluating the query has failed for at least one row */
+    struct kl_slice text, ns; /* query text, and the namespace in which its unqualified names are resolved */
+    struct kl_slice table_ns, table_name; /* table that the query reads */
+    /* The entries with this generation stamp form the complete result for the table and version below. A stamp of 0
+     * means that the query needs a backfill. */
     uint64_t stamp;
     uint32_t table_id, table_version;
 };
@@ -39,55 +42,73 @@ struct kl__standing_key {
     size_t len;
     char data[KL_KEY_PREFIX_MAX + 32 + KL_PK_MAX];
 };
+/* Returns a slice that points to the key's bytes. */
 static inline struct kl_slice kl__standing_key_view(const struct kl__standing_key *k) {
     return kl_slice(k->data, k->len);
 }
-struct kl_scope kl__standing_scope(const struct kl_engine *e, struct kl_slice user); /* empty: the shared one */
-/* In the dead family; of topic, user and name. Without a name: the prefix of the user's queries for that topic. */
+/* Returns the user's scope, or the shared scope if `user` is empty. */
+struct kl_scope kl__standing_scope(const struct kl_engine *e, struct kl_slice user);
+/* Builds the key of a definition in KL_CF_DEAD from its topic, user and name. If the name is empty, the result is the
+ * prefix of the user's queries for that topic. */
 void kl__standing_definition_key(
     const struct kl_engine *e, const struct kl__standing_definition *d, struct kl__standing_key *ret);
+/* Writes the definition's record to the batch, which must belong to the shard of the definition's scope. */
 void kl__standing_definition_put(
     const struct kl_engine *e, struct kl_batch *batch, const struct kl__standing_definition *d);
-/* Borrows from both. KL_E_CORRUPT. */
+/* Decodes a definition, whose slices point into `key` and `record`. Returns KL_E_CORRUPT if either is invalid. */
 enum kl_rc kl__standing_definition_decode(
     struct kl_slice key, struct kl_slice record, struct kl__standing_definition *ret, struct kl_err *err);
-/* All that a snapshot has, those of dropped topics too. Stops at the first code that is not KL_OK. */
+/* Callback for kl__standing_each_record. Any result other than KL_OK stops the iteration. */
 typedef enum kl_rc kl__visit_standing(void *ctx, struct kl_slice key, struct kl_slice record, struct kl_err *err);
+/* Calls `visit` for every definition in the snapshot, including those of dropped topics. Stops at the first result
+ * other than KL_OK. */
 enum kl_rc kl__standing_each_record(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_standing *visit, void *ctx, struct kl_err *err);
 
-/* ---- memory (registry.c) ---- */
-/* Binds d->text as it will run: with the rights of a user, if it has one. ctx has the catalog, and perhaps a cache. */
+/* ---- in-memory registry (registry.c) ---- */
+/* Binds d->text with the privileges that it will run with: those of an ordinary user if d->user is set, and system
+ * privileges otherwise. `ctx` supplies the catalog and optionally a plan cache. On success, the caller must release
+ * *ret. */
 enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* The query with this id, as somebody has bound it already. */
+/* An existing bound plan for the query with this ID, which saves binding it again. */
 struct kl__standing_known {
     int64_t id;
     struct kl_bound bound;
 };
-/* After a commit has put or deleted the definition with this key. On a writer. known: borrowed; may be NULL. */
+/* Updates the registry from the store after a commit has written or deleted the definition with this key. Runs on a
+ * writer thread. `prebound` is borrowed and may be NULL. */
 void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known);
-void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user); /* whose scope was erased */
-/* Before the first commit of a lead, on the writer. */
+/* Removes all queries of a user from the registry, after the user's scope has been erased. */
+void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user);
+/* Restarts incomplete backfills and schedules recovery and cleanup when this node becomes the leader. Runs on the
+ * writer thread before the first commit. */
 void kl__standing_lead(struct kl_engine *e);
+/* Returns the number of standing queries. May be called from any thread. */
 size_t kl__standing_count(const struct kl_engine *e);
-size_t kl__standing_count_broken(const struct kl_engine *e); /* of those for all rows */
-/* The rows of system.topic_queries: of a user, or (empty) all. Stops at the first code that is not KL_OK. */
+/* Returns the number of queries over all rows that cannot be bound. May be called from any thread. */
+size_t kl__standing_count_broken(const struct kl_engine *e);
+/* Calls `visit` for each row of system.topic_queries that belongs to `user`, or for all rows if `user` is empty. Stops
+ * at the first result other than KL_OK and returns it. */
 enum kl_rc kl__standing_each(
     struct kl_engine *e, struct kl_slice user, kl__visit_values *visit, void *ctx, struct kl_err *err);
 
-/* ---- fill.c ---- */
-/* Tells the topic of the rows that the query with this key has now. After an error the background goes on with it.
- * Blocks. */
+/* ---- backfill.c ---- */
+/* Publishes the current result of the query with this key to its topic, unless the topic is already up to date. Blocks.
+ * After an error, the background task retries. */
 enum kl_rc kl__standing_fill(
     struct kl_engine *e, struct kl_slice key, const struct kl_until *until, struct kl_err *err);
 
 /* ---- standing.c ---- */
-enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err); /* before the writers */
-void kl__standing_free(struct kl_engine *e);                            /* after them */
-void kl__standing_look(struct kl_engine *e);                            /* a timer's: starts fills and clean-ups */
-/* An operation with KL_QUERIES_ID in an entry of another server. Keys of definitions are added to `keys`, for
- * kl__standing_reread after the commit. */
+/* Creates the registry and loads the definitions, markers and timers. Must be called before the writer threads
+ * start. */
+enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err);
+/* Frees all state of the standing queries. Must be called after the writer threads have stopped. */
+void kl__standing_free(struct kl_engine *e);
+/* Starts the background task for backfills and cleanup if there is work to do. Called by a timer. */
+void kl__standing_look(struct kl_engine *e);
+/* Updates the in-memory state on a follower for a replicated operation under KL_QUERIES_ID. The keys of changed
+ * definitions are added to `keys`, and the caller passes them to kl__standing_reread after the commit. */
 void kl__standing_follow(
     struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys);
 

@@ -1,20 +1,21 @@
-/* Rings the timers that are due. Each writer looks at the alarms of its shards between two batches, and posts itself
- * one short command a shard. A scope with many timers goes to the end of the line after each few. Its alarm keeps
- * the key to go on at: timers that have rung lie before it as deleted keys, perhaps a million of the same midnight. */
+/* Fires the timers that are due. Between two batches, each writer checks the alarms of its shards and posts one short
+ * command per shard to itself. A scope with many due timers is moved to the back of the queue after each group of
+ * timers. Its alarm stores the key at which to continue, so that the next scan does not step over the tombstones of the
+ * fired timers, of which there may be a million that were all due at midnight. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-#define SCOPES_MAX 256      /* of one command */
-#define TIMERS_MAX 64       /* of one scope in it */
-#define LOOK_US 500000      /* at the wall clock, which may jump */
-#define AGAIN_US 1000000    /* after a failure */
-#define DROPPED_US 10000000 /* for a user who is dropped, and may be restored */
+#define SCOPES_MAX 256      /* maximum number of scopes per command */
+#define TIMERS_MAX 64       /* maximum number of timers per scope and command */
+#define LOOK_US 500000      /* maximum interval between checks of the wall clock, which may jump */
+#define AGAIN_US 1000000    /* delay before retrying after a failure */
+#define DROPPED_US 10000000 /* delay before rechecking the scope of a dropped user, who may be restored */
 
 struct rung {
     struct kl__standing_alarm *alarm;
-    struct kl_buf next; /* its `from` after the commit; empty: no timer is left */
+    struct kl_buf next; /* value of the alarm's `from` after the commit; empty if no timers remain */
     int64_t ring_us;
 };
 struct ringing {
@@ -27,8 +28,8 @@ static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__stan
     return kl__standing_scope(e, kl_slice(a->user, a->user_len));
 }
 
-/* Moves `at` to the first timer at or behind it. KL_E_END; KL_E_COSTLY: none is due, and many deleted ones lie before
- * the next. */
+/* Advances `at` to the first timer at or after it. Returns KL_E_END if there is none, or KL_E_COSTLY if none is due and
+ * too many tombstones precede the next one. */
 static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int64_t now_us) {
     struct kl__standing_key prefix, from, to;
     struct kl_batch *batch = kl__shard(x->w->engine, x->scope.shard)->batch;
@@ -69,6 +70,7 @@ static enum kl_rc ring_timer(struct kl__standing_work *x, int64_t due_us, int64_
     return rc;
 }
 
+/* Fires the due timers of one scope, up to TIMERS_MAX or until `end_ns`, and records where and when to continue. */
 static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, int64_t now_us, int64_t end_ns) {
     for (size_t i = 0; i == 0 || (i < TIMERS_MAX && kl_clock_mono_ns() < end_ns); i++) {
         struct kl_reader r;
@@ -94,6 +96,7 @@ static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, in
     return KL_OK;
 }
 
+/* Takes the shard's due alarms and fires their timers, until SCOPES_MAX or the time limit is reached. */
 static enum kl_rc apply_ringing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct ringing *r = KL_CONTAINER_OF(c, struct ringing, cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err};
@@ -112,14 +115,16 @@ static enum kl_rc apply_ringing(struct kl__cmd *c, struct kl__writer *w, struct 
     return kl__standing_work_end(&x, rc);
 }
 
-/* After a failure every timer is still there. */
+/* Reschedules the alarms after the commit. If the command failed, none of its timers was deleted, so each alarm is
+ * retried from its old position. */
 static void finish_ringing(struct kl_task *t) {
     struct ringing *r = KL_CONTAINER_OF(t, struct ringing, cmd.task);
     struct kl_engine *e = r->cmd.engine;
     for (size_t i = 0; i < r->n; i++) {
         struct kl__standing_alarm *a = r->scopes[i].alarm;
         const struct kl_scope scope = scope_of(e, a);
-        if (r->cmd.rc != KL_OK) { /* at different times, so that a scope which fails again fails alone */
+        if (r->cmd.rc != KL_OK) {
+            /* randomize the retry times, so that a scope that fails again does not take others with it */
             int64_t again_us = kl_clock_wall_us() + AGAIN_US + (int64_t)kl_random_below(AGAIN_US);
             kl__standing_alarm_set(e->standing, &scope, a->from, again_us);
         } else if (r->scopes[i].next.len > 0) {
