@@ -1,5 +1,6 @@
-/* What kl_engine_stats answers: totals of the engine, and the sums of what each loop and each writer counts for itself.
- * Counting takes no lock and no shared cache line: the owner of a counter stores it, whoever asks reads it. */
+/* Implements kl_engine_stats, which combines the engine-wide counters with those of each event loop and writer thread.
+ * The per-thread counters need no lock and share no cache line: only the owning thread updates a counter, and readers
+ * compute the sum. */
 #include "engine/index/vector.h"
 #include "engine/jobs/jobs.h"
 #include "engine/scan/tiers.h"

@@ -1,21 +1,23 @@
-/* system.digests: each server of a cluster hashes its store (log/digest.c) as it was at one entry of the log.
+/* Implements system.digests, for which each node hashes its store (log/digest.c) as of the same log entry.
  *
- *     1. The leader commits an entry that changes nothing: it deletes the record DIGEST of a random id.
- *     2. Each server takes a snapshot when it applies that entry, and keeps it for KEEP_MS.
- *     3. The server that was asked asks all for the hash of the snapshot with that id.
+ *     1. The leader commits a marker entry that changes no data: it deletes the DIGEST record of a random id.
+ *     2. Each node takes a snapshot when it applies that entry, and retains it for KEEP_MS.
+ *     3. The node that runs the query requests the hash of that snapshot from every node.
  *
- *     question "digest/mark"   id u64                    answer: index of the entry u64
- *     question "digest/hash"   id u64 | milliseconds u64  answer: the digest, as text
+ *     request "digest/mark"   id u64                     response: index of the entry u64
+ *     request "digest/hash"   id u64 | timeout in ms u64  response: the digest, as text
  *
- * Threads: the writer takes snapshots; the query pool, one thread for each member, and the pool of calls wait. */
+ * The writer thread takes the snapshots. All waiting happens in the query pool, in one temporary thread per other node,
+ * and in the pool that serves peer requests. */
 #include "cluster/bulk.h"
 #include "engine/system/system_internal.h"
 
 #include <stdlib.h>
 #include <unistd.h>
 
-#define KEEP_MS (20 * 1000) /* a snapshot holds disk, and erasures wait for it */
-#define MARK_MS (10 * 1000) /* for the leader to commit the entry, and for a server to come to it */
+/* Lifetime of a snapshot. It is short because a snapshot pins disk space and delays erasures. */
+#define KEEP_MS (20 * 1000)
+#define MARK_MS (10 * 1000) /* timeout for the leader to commit the marker entry, and for a node to apply it */
 #define HASH_MAX_MS (24 * 3600 * 1000)
 #define POLL_US 5000
 
@@ -23,10 +25,10 @@ struct kl__digests {
     pthread_mutex_t lock;
     struct mark {
         uint64_t id;
-        struct kl_snapshot *snap; /* NULL: the place is free */
+        struct kl_snapshot *snap; /* NULL if this slot is unused */
         int64_t since_ms;
-    } marks[8];  /* guarded by lock */
-    size_t next; /* the same */
+    } marks[8];  /* ring buffer of retained snapshots; protected by lock */
+    size_t next; /* number of snapshots taken, which selects the next slot; protected by lock */
 };
 
 /* ---- snapshots ---- */
@@ -68,7 +70,7 @@ void kl__digest_mark(struct kl_engine *e, struct kl_slice key) {
     pthread_mutex_unlock(&d->lock);
 }
 
-/* The caller's from now on; NULL: there is none. */
+/* Removes the snapshot with this id and transfers its ownership to the caller. Returns NULL if there is none. */
 static struct kl_snapshot *take_snapshot(struct kl__digests *d, uint64_t id) {
     struct kl_snapshot *snap = NULL;
     pthread_mutex_lock(&d->lock);
@@ -82,7 +84,7 @@ static struct kl_snapshot *take_snapshot(struct kl__digests *d, uint64_t id) {
     return snap;
 }
 
-/* ---- what a server answers ---- */
+/* ---- request handlers ---- */
 
 struct marking {
     struct kl_shard_call call;
@@ -93,6 +95,8 @@ struct marking {
     struct kl_err *err;
 };
 
+/* Commits the marker entry on the writer thread and takes this node's snapshot. Fails if this node is not the
+ * leader. */
 static void run_marking(struct kl_shard_call *call) {
     struct marking *m = KL_CONTAINER_OF(call, struct marking, call);
     struct kl_engine *e = m->engine;
@@ -155,7 +159,7 @@ void kl__digests_serve(struct kl_engine *e) {
     kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "digest", .answer = answer_member, .ctx = e});
 }
 
-/* ---- the relation ---- */
+/* ---- the table ---- */
 
 struct asking {
     struct kl_engine *engine;
@@ -211,7 +215,7 @@ static void put_row(struct kl__sys *r, struct asking *a, uint64_t index) {
     kl_buf_deinit(&a->answer);
 }
 
-/* All hash at the same time. */
+/* Has the leader commit a marker entry, then hashes all nodes in parallel and appends one row per node. */
 static enum kl_rc put_members(struct kl__sys *r, const struct asking *each, struct kl_err *err) {
     struct kl_cluster_state s;
     uint64_t index = 0;

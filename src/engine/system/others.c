@@ -1,11 +1,12 @@
-/* See others.h.
+/* Implements remote.h. The messages between nodes have these formats, where `s` is a length-prefixed string:
  *
- *     list   relation u32 | session                 answer: columns varint | values, row after row
- *     kill   live u8 | session | s id               answer: empty, or an error
+ *     list   relation u32 | session                 response: column count varint | values, row by row
+ *     kill   live u8 | session | s id               response: empty, or an error
  *
  *     value  type u8 | null u8 | unless it is NULL: s text, or i64
  *
- * These relations have only texts and whole numbers. Rows of a server whose version has other columns are left out. */
+ * The listed tables contain only strings and values that are represented as integers. The rows of a node whose version
+ * has different columns are omitted. */
 #include "engine/jobs/running.h"
 #include "engine/system/others.h"
 #include "engine/system/system_internal.h"
@@ -15,7 +16,7 @@
 struct kl__other_rows {
     struct kl__other_rows *next;
     uint32_t relation;
-    struct kl_slice user, rows; /* for whom; an answer */
+    struct kl_slice user, rows; /* the user for whom the rows were fetched, and one node's encoded response */
 };
 
 bool kl__system_is_of_all(uint32_t relation) {
@@ -24,7 +25,7 @@ bool kl__system_is_of_all(uint32_t relation) {
 
 static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }
 
-/* ---- lists ---- */
+/* ---- listing rows ---- */
 
 static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
     kl_buf_varint(out, r->width);
@@ -37,6 +38,7 @@ static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
     }
 }
 
+/* Handles another node's "list" request: encodes the local rows of the requested table that the session may see. */
 static enum kl_rc answer_list(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -89,7 +91,7 @@ enum kl_rc kl__system_gather(struct kl_engine *e, const struct kl_session *s, ui
     struct gathering g = {.one = {.relation = relation, .user = s->user}, .list = list, .arena = arena};
     struct kl_buf text = {0};
     for (const struct kl__other_rows *x = *list; x != NULL; x = x->next) {
-        if (is_for(x, relation, s)) { /* for an earlier statement */
+        if (is_for(x, relation, s)) { /* already fetched for an earlier statement */
             return KL_OK;
         }
     }
@@ -155,7 +157,8 @@ static enum kl_rc answer_kill(
 
 const struct kl_peer_source kl__kill_questions = {.kind = "kill", .answer = answer_kill};
 
-/* Clients choose the ids of requests: several may have the same. */
+/* Records that a node found the id. Returns true to continue with the remaining nodes, because clients choose request
+ * ids and several requests may share one. */
 static bool note_found(void *ctx, struct kl_slice answer) { return *(bool *)ctx = true; }
 
 bool kl__kill_elsewhere(struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s) {

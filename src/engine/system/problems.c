@@ -1,8 +1,8 @@
-/* Problems of the server at this moment, each with an advice. system.problems, /metrics and the console's first page
- * all show what this file finds.
+/* Detects the server's current problems and supplies advice for each. system.problems, /metrics and the console's start
+ * page all show these results.
  *
- * It looks at records and figures that are kept anyway, whenever somebody asks. Only whether storages can be reached is
- * tried beforehand, on the background thread (scan/storage_health.c). */
+ * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
+ * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
 #include "cluster/members.h"
 #include "engine/jobs/jobs.h"
@@ -15,13 +15,14 @@
 #include <stdlib.h>
 
 #define MINUTE_US (60 * KL_US_PER_SEC)
-#define UNREAD_US (2 * MINUTE_US)        /* messages that no worker takes; restarting one is quicker */
-#define STUCK_US (10 * MINUTE_US)        /* the same message, taken and not acknowledged */
-#define JOB_WAITS_US (60 * MINUTE_US)    /* for a thread */
-#define LATE_US (10 * MINUTE_US)         /* a backup that should have begun */
-#define NO_BACKUP_US (7 * KL_US_PER_DAY) /* of tables that are older than a day */
-#define AWAY_MS 5000                     /* a server that is started again is back before */
-#define BEHIND_MESSAGES 10000            /* the lag of a consumer group, summed over its partitions */
+/* How long messages may wait without a consumer. Restarting a worker takes less time than this. */
+#define UNREAD_US (2 * MINUTE_US)
+#define STUCK_US (10 * MINUTE_US)        /* how long a partition's oldest message may remain unacknowledged */
+#define JOB_WAITS_US (60 * MINUTE_US)    /* how long a queued job may wait for a thread */
+#define LATE_US (10 * MINUTE_US)         /* how long a scheduled backup may be overdue */
+#define NO_BACKUP_US (7 * KL_US_PER_DAY) /* maximum age of the last backup, once a table is older than a day */
+#define AWAY_MS 5000          /* How long a node may be silent. A node that is only restarting responds again sooner. */
+#define BEHIND_MESSAGES 10000 /* the lag of a consumer group, summed over its partitions */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -66,7 +67,7 @@ static const struct {
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
 bool kl_problem_is_critical(enum kl_problem_kind k) { return kinds[k].critical; }
 
-/* One look at everything. */
+/* The state of one pass over all problem checks. */
 struct look {
     struct kl_engine *engine;
     struct kl_cat *cat;
@@ -74,11 +75,12 @@ struct look {
     void *ctx;
     int64_t now_us;
     struct kl_buf page, message, sql;
-    const struct kl_topic *topic; /* under way */
+    const struct kl_topic *topic; /* the topic that is being checked */
     bool has_schedule;
 };
 
-/* page, message and sql have been written. */
+/* Passes a problem to the visitor, using the text that the caller has written to l->message, l->sql and l->page. Clears
+ * those buffers afterward. */
 static void report(struct look *l, enum kl_problem_kind kind, struct kl_slice subject, int64_t since_us) {
     l->visit(l->ctx, &(struct kl_problem){.kind = kind,
                          .subject = subject,
@@ -93,6 +95,7 @@ static void report(struct look *l, enum kl_problem_kind kind, struct kl_slice su
 
 /* ---- the store and its disk ---- */
 
+/* Reports a failed store, or a disk that is full or nearly full. */
 static void look_at_store(struct look *l) {
     struct kl_store *store = l->engine->o.store;
     struct kl_store_stats s;
@@ -119,15 +122,15 @@ static void look_at_store(struct look *l) {
     }
 }
 
-/* ---- groups of topics ---- */
+/* ---- consumer groups and standing queries ---- */
 
 /* The backlog of one consumer group, collected partition by partition. */
 struct backlog {
-    uint64_t lag;                /* in all partitions */
-    uint64_t stalled_lag;        /* in the partitions that make no progress */
+    uint64_t lag;                /* unacknowledged messages in all partitions */
+    uint64_t stalled_lag;        /* unacknowledged messages in the partitions that make no progress */
     int64_t oldest_ms;           /* when the oldest unacknowledged message was written */
     struct kl_topic_group worst; /* the stalled partition with the oldest message */
-    bool unread;                 /* no worker reads that partition */
+    bool unread;                 /* true if no worker reads the partition in `worst` */
 };
 
 /* Adds one partition of a group to the map of backlogs in `ctx`. */
@@ -199,12 +202,13 @@ static void report_group(struct look *l, struct kl_slice name, const struct back
     report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
 }
 
+/* Reports consumer groups that are stalled or far behind, and broken standing queries. */
 static void look_at_topics(struct look *l) {
     for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(l->cat, i);
         struct kl_map groups = {0};
         struct kl_map_entry *g;
-        struct kl_err err; /* a topic that cannot be read is left out */
+        struct kl_err err; /* ignored: a topic that cannot be read is skipped */
         l->topic = t;
         (void)kl_topic_groups(l->engine->topics, t, add_group, &groups, &err);
         for (size_t it = 0; (g = kl_map_next(&groups, &it));) {
@@ -228,8 +232,8 @@ static void look_at_topics(struct look *l) {
 /* ---- jobs ---- */
 
 struct job {
-    const char *id, *work; /* two with the same text do the same */
-    const char *error;     /* "": it has not failed */
+    const char *id, *work; /* `work` is the job's type and target; jobs with equal strings perform the same task */
+    const char *error;     /* empty unless the job has failed */
     enum kl__job_status status;
     int64_t created_us;
 };
@@ -237,7 +241,7 @@ struct jobs {
     struct kl_arena arena;
     struct job *all; /* newest first */
     size_t n, cap;
-    int64_t backup_us; /* when the newest whole backup began */
+    int64_t backup_us; /* creation time of the newest completed backup job */
 };
 
 static bool has_failed(enum kl__job_status s) { return s == KL__JOB_FAILED || s == KL__JOB_RETRYING; }
@@ -247,7 +251,8 @@ static const char *copy_text(struct kl_arena *arena, struct kl_slice text) {
     return copy.ptr != NULL ? copy.ptr : "";
 }
 
-/* Leaves out jobs of a backup schedule, which has a problem of its own, and restores, whose author looks at them. */
+/* Adds a job to the list in ctx. Skips the jobs of backup schedules, which are reported separately, and restores, which
+ * are monitored by the user who started them. */
 static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
     struct jobs *x = ctx;
     struct kl_buf work = {0};
@@ -259,7 +264,7 @@ static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
         return KL_OK;
     }
     KL_GROW(x->all, x->cap, x->n + 1);
-    /* "flush chat.messages" */
+    /* Build a description such as "flush chat.messages". */
     static const char *const names[] = {"table_id", "user_id", "namespace"};
     kl_buf_puts(&work, job->type);
     for (size_t i = 0; i < KL_LEN(names); i++) {
@@ -277,7 +282,8 @@ static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
     return KL_OK;
 }
 
-/* The newest of its work that has ended, or fails on. */
+/* Returns true if no newer job for the same task has an outcome, that is, has completed, was skipped, has failed or is
+ * retrying. */
 static bool is_last_word(const struct jobs *x, size_t i) {
     for (size_t k = 0; k < i; k++) {
         enum kl__job_status status = x->all[k].status;
@@ -289,7 +295,8 @@ static bool is_last_word(const struct jobs *x, size_t i) {
     return true;
 }
 
-/* When it failed first, without a success since. */
+/* Returns the creation time of the oldest job in the unbroken series of failures that ends with job i, for the same
+ * task. */
 static int64_t failing_since(const struct jobs *x, size_t i) {
     int64_t since_us = x->all[i].created_us;
     for (size_t k = i + 1; k < x->n; k++) {
@@ -303,6 +310,7 @@ static int64_t failing_since(const struct jobs *x, size_t i) {
     return since_us;
 }
 
+/* Reports job i, which has failed, is being retried, or has been queued for too long. */
 static void report_job(struct look *l, const struct jobs *x, size_t i) {
     const struct job *j = &x->all[i];
     bool failed = has_failed(j->status);
@@ -319,6 +327,8 @@ static void report_job(struct look *l, const struct jobs *x, size_t i) {
         failed ? failing_since(x, i) : j->created_us);
 }
 
+/* Reports failed jobs and jobs that have been queued for too long. Returns the creation time of the newest completed
+ * backup job, or 0 if there is none. */
 static int64_t look_at_jobs(struct look *l) {
     struct jobs x = {0};
     kl_arena_init(&x.arena, RECORDS_BYTES);
@@ -336,6 +346,7 @@ static int64_t look_at_jobs(struct look *l) {
 
 /* ---- backups ---- */
 
+/* Reports a backup schedule whose last run failed, or that is overdue while neither paused nor running. */
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct look *l = ctx;
     int64_t newest_us = s->success_us > 0 ? s->success_us : s->created_us;
@@ -358,14 +369,15 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     return KL_OK;
 }
 
-/* backup_us: of the newest that a statement or schedule made. */
+/* Reports problems of backup schedules, and the lack of a recent backup if no schedule is active. backup_us is the time
+ * of the newest manual or scheduled backup. */
 static void look_at_backups(struct look *l, int64_t backup_us) {
     struct kl_arena arena;
     struct kl_err err;
     kl_arena_init(&arena, RECORDS_BYTES);
     (void)kl_backup_schedules_each(l->engine->o.store, NULL, &arena, look_at_schedule, l, &err);
     kl_arena_deinit(&arena);
-    /* When the first table was made that keeps rows; 0: there is none. */
+    /* Creation time of the oldest USER or SHARED table outside the dba namespace, or 0 if there is none. */
     int64_t first_us = 0;
     for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(l->cat, i);
@@ -393,7 +405,7 @@ static void report_storage(void *ctx, const struct kl__storage_failure *f) {
     report(l, KL_PROBLEM_STORAGE_AWAY, kl_slice_str(f->id), f->since_us);
 }
 
-/* ---- other servers of the cluster ---- */
+/* ---- cluster nodes ---- */
 
 static void report_server(
     struct look *l, enum kl_problem_kind kind, uint16_t node, const char *columns, int64_t since_us) {
@@ -404,6 +416,7 @@ static void report_server(
     report(l, kind, kl_slice_str(subject), since_us);
 }
 
+/* Reports a reachable node's low disk space, clock skew and differing settings. */
 static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
     if (m->report.room > KL_ROOM_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
@@ -433,6 +446,7 @@ static void look_at_majority(struct look *l) {
     }
 }
 
+/* Checks every node of the cluster, and reports those that have stopped responding. */
 static void look_at_servers(struct look *l) {
     struct kl_cluster_state s = {0};
     if (l->engine->cluster != NULL) {
@@ -471,7 +485,7 @@ static void look_at_clients(struct look *l) {
     }
 }
 
-/* ---- all ---- */
+/* ---- entry points ---- */
 
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx) {
     struct look l = {

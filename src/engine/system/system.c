@@ -1,5 +1,6 @@
-/* Rows of system.* and information_schema.*: made when asked for, from one catalog snapshot, in the column order of
- * catalog/system_tables.def. The files system_*.c know what is in them. In the query pool. */
+/* The entry point for scans of system.* and information_schema.*. Rows are generated on demand from one catalog
+ * snapshot, in the column order of catalog/system_tables.def. The system_*.c files fill the individual tables. Scans
+ * normally run in the query pool. */
 #include "engine/scan/scan.h"
 #include "engine/system/system_internal.h"
 

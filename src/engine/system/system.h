@@ -1,51 +1,62 @@
-/* Rows of system.* and information_schema.*, and the figures behind them. */
+/* Generates the rows of system.* and information_schema.*, and collects the metrics and logs that they show. */
 #ifndef KL_ENGINE_SYSTEM_SYSTEM_H
 #define KL_ENGINE_SYSTEM_SYSTEM_H
 
 #include "engine/scan/scan.h"
 
-/* For stats: totals since start. */
+/* The engine's metrics. Counters are totals since the server started. */
 struct kl_engine_stats {
     uint64_t statements, writes, batch_commands_max, plan_cache_size, stream_rows, stream_bytes;
     uint64_t slow_statements;
-    uint64_t queries_given_up; /* by the native executor, to DuckDB */
-    uint64_t plan_cache_hits, plan_cache_misses, row_cache_bytes, row_cache_hits, row_cache_misses; /* of the loops */
+    uint64_t queries_given_up; /* queries that the native executor abandoned and handed to DuckDB */
+    /* cache metrics, summed over all event loops */
+    uint64_t plan_cache_hits, plan_cache_misses, row_cache_bytes, row_cache_hits, row_cache_misses;
     uint64_t resident_partitions, resident_bytes, cold_cache_bytes, vector_bytes;
-    uint64_t query_queue, background_queue;                       /* tasks that wait now */
-    uint64_t topic_published, topic_consumed, topic_acknowledged; /* messages */
-    uint64_t jobs_failed;                                         /* of those that system.jobs knows */
-    uint64_t last_backup_s;     /* since 1970: when the last one that was completed began; 0: none is known */
-    uint64_t failing_schedules; /* of backups: whose last run failed */
-    struct kl_histogram_sum commit_ns, commit_commands; /* how long commits took, how many commands each made durable */
+    /* tasks currently waiting in the query pool and for the background thread */
+    uint64_t query_queue, background_queue;
+    uint64_t topic_published, topic_consumed, topic_acknowledged; /* numbers of topic messages */
+    uint64_t jobs_failed;                                         /* failed jobs among those listed in system.jobs */
+    uint64_t last_backup_s;     /* start of the last completed backup, in Unix seconds; 0 if none is known */
+    uint64_t failing_schedules; /* backup schedules whose last run failed */
+    struct kl_histogram_sum commit_ns, commit_commands; /* commit durations, and commands per commit */
     struct kl_histogram_sum flush_ns;                   /* durations of the flush jobs that wrote a segment */
 };
+/* Fills *ret with the current metrics. May be called from any thread. */
 void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret);
-/* Bytes of all messages, and for each consumer group how many it has not acknowledged. Reads the store. */
+/* Receives a consumer group's number of unacknowledged messages, summed over the topic's partitions. */
 typedef void kl_visit_lag(void *ctx, struct kl_slice topic, struct kl_slice group, uint64_t lag);
+/* Calls `visit` for each consumer group of each topic, and returns the total size of all topic messages in bytes. Reads
+ * the store, and skips topics that cannot be read. */
 uint64_t kl_engine_topic_lags(struct kl_engine *e, kl_visit_lag *visit, void *ctx);
 
-/* Figures of the last hour (system_history.c). */
+/* ---- metrics of the last hour (system_history.c) ---- */
 #define KL__HISTORY_MS 5000
+/* Creates an empty ring buffer of metric samples. */
 struct kl__history *kl__history_new(void);
+/* Frees the samples. Accepts NULL. */
 void kl__history_free(struct kl__history *h);
-void kl__history_sample(struct kl_engine *e); /* keeps those of this moment; on the background thread */
+/* Records a sample of the current metrics. Runs on the background thread. */
+void kl__history_sample(struct kl_engine *e);
 
-/* Requests that were answered, for system.requests and the log (system_requests.c). */
+/* Describes a completed request, for system.requests and the server log (system_requests.c). */
 struct kl_request_end {
-    struct kl_slice id, user, address, path; /* user: empty when nobody has logged in, or tried to */
-    struct kl_slice sql;                     /* as written; empty: it has none */
-    struct kl_slice code, error;             /* empty: it succeeded */
-    int status;                              /* of HTTP */
+    struct kl_slice id, user, address, path; /* `user` is empty if there was no authentication or login attempt */
+    struct kl_slice sql;                     /* SQL as the client sent it; empty if the request has none */
+    struct kl_slice code, error;             /* error code and message; empty on success */
+    int status;                              /* HTTP status code */
     int64_t took_ns;
-    int64_t reported_ns; /* took_ns as the client may see it */
-    int64_t ended_ns;    /* kl_clock_mono_ns */
+    /* took_ns as shown to the client; rounded up if a policy applied, so that timing does not reveal hidden rows */
+    int64_t reported_ns;
+    int64_t ended_ns; /* completion time, from kl_clock_mono_ns */
 };
-/* On any thread. Texts are borrowed for the call. */
+/* Records a completed request for system.requests, and logs it if logging.requests requires that. Copies the strings
+ * that it retains. May be called from any thread. */
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r);
+/* Creates an empty log of completed requests. */
 struct kl__request_log *kl__request_log_new(void);
-void kl__request_log_free(struct kl__request_log *l); /* accepts NULL */
+void kl__request_log_free(struct kl__request_log *l); /* Frees the request log. Accepts NULL. */
 
-/* Faults of the server that somebody has to mend (problems.c). */
+/* The kinds of server problems that need an operator's attention (problems.c). */
 enum kl_problem_kind {
     KL_PROBLEM_STORE_FAILED,
     KL_PROBLEM_DISK_FULL,
@@ -60,7 +71,7 @@ enum kl_problem_kind {
     KL_PROBLEM_BACKUP_LATE,
     KL_PROBLEM_NO_BACKUP,
     KL_PROBLEM_NO_MAJORITY,
-    KL_PROBLEM_SERVER_AWAY, /* of the cluster */
+    KL_PROBLEM_SERVER_AWAY, /* another node of the cluster is not responding */
     KL_PROBLEM_SERVER_FULL,
     KL_PROBLEM_CLOCK_WRONG,
     KL_PROBLEM_SETTINGS_DIFFER,
@@ -68,46 +79,57 @@ enum kl_problem_kind {
     KL_PROBLEM_QUERY_BROKEN,
     KL_PROBLEM_KINDS
 };
-const char *kl_problem_name(enum kl_problem_kind k); /* "disk_full" */
+/* Returns the static name of a problem kind, such as "disk_full". */
+const char *kl_problem_name(enum kl_problem_kind k);
+/* Returns true if problems of this kind are critical, and false if they are warnings. */
 bool kl_problem_is_critical(enum kl_problem_kind k);
 struct kl_problem {
     enum kl_problem_kind kind;
-    struct kl_slice subject;   /* a group, job, schedule, storage or server; may be empty */
-    struct kl_slice message;   /* what is wrong */
-    struct kl_slice sql, page; /* a statement that shows it; its page in the console: "jobs/FL-12" */
-    int64_t since_us;          /* 0: not known */
+    struct kl_slice subject;   /* the affected consumer group, job, schedule, storage or node; may be empty */
+    struct kl_slice message;   /* description of the problem */
+    struct kl_slice sql, page; /* a statement that shows details, and a console page such as "jobs/FL-12" */
+    int64_t since_us;          /* time when the problem began; 0 if unknown */
 };
 typedef void kl_visit_problem(void *ctx, const struct kl_problem *p);
-/* Texts are borrowed for the call. Reads the store. */
+/* Calls `visit` for each current problem. The strings are valid only during the callback. Reads the store. */
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx);
 
-/* How much there is (system_sizes.c). */
+/* Creates an empty cache of table and partition sizes (system_sizes.c). */
 struct kl__survey *kl__survey_new(void);
-void kl__survey_free(struct kl__survey *s); /* accepts NULL */
-/* One partition of a USER or SHARED table: rows in the hot store are guessed where there are many. */
+void kl__survey_free(struct kl__survey *s); /* Frees the size cache. Accepts NULL. */
+/* The size of one partition of a USER or SHARED table. The hot values are estimates if the partition is large. */
 struct kl__partition_size {
     uint64_t hot_rows, cold_rows, hot_bytes, cold_bytes;
 };
+/* Measures the partition of `t` that belongs to `user`, or the only partition of a SHARED table. Reads the store and
+ * bypasses the size cache. */
 enum kl_rc kl__partition_measure(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl__partition_size *ret, struct kl_err *err);
 
-/* Tells the other servers of this one: its memory, its disk. On the background thread. */
+/* Publishes this node's status, such as memory and disk usage, to the other nodes. Does nothing on a standalone server.
+ * Runs on the background thread. */
 void kl__tell_cluster(struct kl_engine *e);
 
-/* Snapshots for system.digests (digests.c). */
+/* Creates the set of snapshots that are retained for system.digests (digests.c). */
 struct kl__digests *kl__digests_new(void);
+/* Releases all snapshots in e->digests and frees it. */
 void kl__digests_free(struct kl_engine *e);
-void kl__digests_serve(struct kl_engine *e);                    /* once it has a cluster */
-void kl__digests_sweep(struct kl_engine *e);                    /* now and then */
-void kl__digest_mark(struct kl_engine *e, struct kl_slice key); /* on the writer, at the entry with this record */
+/* Registers the handler for other nodes' digest requests. Call it after e->cluster is set. */
+void kl__digests_serve(struct kl_engine *e);
+void kl__digests_sweep(struct kl_engine *e); /* Releases digest snapshots that have expired. Called periodically. */
+/* Takes a snapshot for the DIGEST record with this key. Runs on the writer thread when it applies the log entry that
+ * contains the record. */
+void kl__digest_mark(struct kl_engine *e, struct kl_slice key);
 
-/* The rows of scan->table. */
+/* The context in which a system table is read. */
 struct kl__system_reader {
     struct kl_engine *engine;
-    struct kl_catalog *catalog; /* whose definitions they show */
+    struct kl_catalog *catalog; /* the catalog whose definitions the rows describe */
     const struct kl_session *session;
-    const struct kl__other_rows *others; /* see others.h; NULL: those of this server alone */
+    const struct kl__other_rows *others; /* rows fetched from other nodes (remote.h); NULL to show only this node's */
 };
+/* Generates all rows of the system table scan->table in scan->arena, and sets *ret to a source that returns them. The
+ * caller closes the source. Returns KL_E_TOO_LARGE if the rows do not fit in the arena. */
 enum kl_rc kl__system_scan(
     const struct kl__system_reader *by, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 

@@ -1,4 +1,4 @@
-/* system.backup_schedules. */
+/* Generates the rows of system.backup_schedules. */
 #include "engine/system/system_internal.h"
 
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -21,7 +21,8 @@ static void put_newest(struct kl__sys *r, const struct kl_backup_schedule *s) {
     kl_buf_deinit(&folder);
 }
 
-/* At least the newest backup can be had. */
+/* Returns the latest time to which the schedule can restore: the end of its log, but at least the time of its newest
+ * backup. */
 static int64_t logged_until(struct kl_engine *e, const struct kl_backup_schedule *s) {
     pthread_mutex_lock(&e->logged_lock);
     int64_t us = (int64_t)(intptr_t)kl_map_get(&e->logged, s->name);
@@ -29,6 +30,7 @@ static int64_t logged_until(struct kl_engine *e, const struct kl_backup_schedule
     return KL_MAX(us, s->success_us);
 }
 
+/* Appends the row for one backup schedule. */
 static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct kl__sys *r = ctx;
     (void)err;

@@ -1,6 +1,6 @@
-/* Relations that the catalog answers: namespaces, tables, schema versions, columns, indexes, policies, storages,
- * types. A reference to one of them may be inside a listing (SHOW TABLES ...), which every role may ask for: what
- * is not for every role is left out by the session's own. */
+/* Generates the system tables that describe the catalog: namespaces, tables, schema versions, columns, indexes,
+ * policies, storages and types. Listings such as SHOW TABLES read these tables too and are open to every role, so each
+ * function omits whatever the session's role may not see. */
 #include "engine/archive/archive.h"
 #include "engine/system/system_internal.h"
 
@@ -55,7 +55,7 @@ static void storage_of(struct kl__sys *r, const struct kl_table *t) {
     }
 }
 
-/* The text of a view is for those who may make one. */
+/* Appends the table's options as JSON. A view's query is shown only to roles that may create views. */
 static void options_of(struct kl__sys *r, uint8_t type, const struct kl_table *t) {
     struct kl_buf json = {0};
     if (t->type == KL_TABLE_VIEW && kl_auth_may(r->session->role, KL_MAY_CREATE_VIEW, NULL) != KL_OK) {
@@ -82,6 +82,7 @@ static void put_tables(struct kl__sys *r) {
     }
 }
 
+/* Appends the row of system.schemas for one schema version of a table. */
 static void schema_row(struct kl__sys *r, const struct kl_table *t, const struct kl_table_version *v, bool latest) {
     struct kl_buf b = {0};
     kl_buf_printf(&b, "%s:%s", t->ns, t->name);
@@ -149,6 +150,7 @@ static void index_state(struct kl__sys *r, bool unique, bool primary, enum kl_in
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, created_us));
 }
 
+/* Fills system.indexes with the primary key and the indexes of each USER and SHARED table. */
 static void put_indexes(struct kl__sys *r) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
@@ -171,7 +173,8 @@ static void put_indexes(struct kl__sys *r) {
 
 /* ---- policies ---- */
 
-/* Conditions name closed tables and may hold secrets: like the text of a view, they are for those who may make one. */
+/* Appends the row for one policy. Its conditions can name restricted tables and contain secrets, so only sessions that
+ * bypass policies see them. */
 static void policy_row(struct kl__sys *r, const struct kl_table *t, const struct kl_policy *p) {
     bool conditions = kl_auth_passes_policies(r->session);
     struct kl_buf roles = {0};
@@ -204,6 +207,7 @@ static void put_json_or_null(struct kl__sys *r, const char *json) {
     kl__sys_optional(r, KL_T_JSON, kl_slice_str(json));
 }
 
+/* Fills system.storages. Only administrators see a storage's configuration. */
 static void put_storages(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_storages(r->cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(r->cat, i);
@@ -213,7 +217,7 @@ static void put_storages(struct kl__sys *r) {
         kl__sys_optional(r, KL_T_TEXT, kl_slice_str(s->description));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->type));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->base_directory[0] != '\0' ? s->base_directory : "storage"));
-        put_json_or_null(r, s->credentials != NULL ? "\"***\"" : NULL); /* never in clear */
+        put_json_or_null(r, s->credentials != NULL ? "\"***\"" : NULL); /* credentials are always masked */
         put_json_or_null(r, admin ? s->config : NULL);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->shared_template));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->user_template));
@@ -224,6 +228,7 @@ static void put_storages(struct kl__sys *r) {
 
 /* ---- types ---- */
 
+/* Fills system.datatypes from the list of column types in types.def. */
 static void put_datatypes(struct kl__sys *r) {
     static const struct {
         uint8_t id;
@@ -274,7 +279,7 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_MANIFEST:
         return kl__sys_manifest(r, err);
-    case KL_SYS_DESCRIBE: /* DESCRIBE TABLE fills it */
+    case KL_SYS_DESCRIBE: /* always empty; it only defines the columns of DESCRIBE TABLE */
         return KL_OK;
     default:
         return KL_E_DECLINED;

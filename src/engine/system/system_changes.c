@@ -1,4 +1,4 @@
-/* system.changes: the caller's own. In the query pool. */
+/* Generates the rows of system.changes that the session may see. Runs in the query pool. */
 #include "engine/history/list.h"
 #include "engine/system/system_internal.h"
 

@@ -1,5 +1,5 @@
-/* system.cluster and system.cluster_groups, and what this server tells the others of itself (cluster/report.c). A
- * server by itself is shown like the only member of a cluster. */
+/* Generates system.cluster and system.cluster_groups, and the status report that this node sends to the other nodes
+ * (cluster/report.c). A standalone server is shown as the only member of a cluster. */
 #include "engine/system/system_internal.h"
 
 #include <stdio.h>
@@ -16,6 +16,7 @@ static const char *cluster_id(const struct kl_engine *e) {
 
 /* ---- this server ---- */
 
+/* Fills *n with information about this process, and *ret with this node's status report. */
 static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct kl_cluster_report *ret) {
     uint64_t disk_free, disk_total;
     *n = (struct kl_engine_node){0};
@@ -47,7 +48,8 @@ void kl__tell_cluster(struct kl_engine *e) {
     }
 }
 
-/* Its members are this server alone, or all of the cluster: this one first. */
+/* Fills *ret with the cluster's state and an up-to-date report for this node, which is always the first member. On a
+ * standalone server it is the only member. */
 static void look(struct kl_engine *e, struct kl_cluster_state *ret) {
     struct kl_engine_node n;
     struct kl_cluster_report own;
@@ -76,7 +78,8 @@ static void put_known(struct kl__sys *r, bool known, int64_t value) {
     }
 }
 
-/* Of a server that is away its name and version are still true, its figures are not. */
+/* Appends the columns from hostname to arch. For an offline node, the host name, version and platform remain valid, but
+ * the metrics are NULL. */
 static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bool here) {
     char uptime[64];
     kl_duration_text(p->uptime_s, uptime, sizeof(uptime));
@@ -111,6 +114,7 @@ static void put_other_settings(struct kl__sys *r, const struct kl_cluster_member
     kl_buf_deinit(&names);
 }
 
+/* Appends the row of system.cluster for one node. */
 static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     const char *status = kl_cluster_status(s, m);
     bool clustered = r->engine->cluster != NULL, here = strcmp(status, "offline") != 0, self = m == &s->members[0];
@@ -159,7 +163,8 @@ void kl__sys_cluster(struct kl__sys *r) {
 
 /* ---- system.cluster_groups ---- */
 
-/* 10; 100 and up; 200: never that of another kind. */
+/* Returns a shard's group id: 10 for metadata, 200 for SHARED tables, and 100 and up for user shards. User shards that
+ * would reach 200 are numbered from 1100 instead, so ids never collide. */
 static int64_t group_id(unsigned shard) {
     unsigned user = shard - KL_SHARD_USER0;
     return shard == KL_SHARD_META             ? GROUP_META
@@ -168,7 +173,8 @@ static int64_t group_id(unsigned shard) {
                                               : 10 * GROUP_USER + user;
 }
 
-/* A shard is what would be replicated by itself. Now all are in one log, so each has the figures of that log. */
+/* Appends one row per shard. Shards could be replicated independently, but they currently share one log, so every row
+ * shows the state of that log. */
 void kl__sys_cluster_groups(struct kl__sys *r) {
     static const char *const roles[] = {
         [KL_ROLE_FOLLOWER] = "follower", [KL_ROLE_CANDIDATE] = "candidate", [KL_ROLE_LEADER] = "leader"};

@@ -1,8 +1,8 @@
-/* system.stats_history: figures of the last hour, one row a sample, in memory.
+/* Implements system.stats_history, an in-memory ring buffer with the metric samples of the last hour.
  *
- * The columns of the relation say what is kept: each has the name of a figure of system.stats, or is a percentile of
- * what was observed since the sample before. Samples are a ring: the background thread writes, any thread reads, under
- * a lock that is taken alone. */
+ * The table's columns determine which values are sampled. Each column is either named after a metric of system.stats,
+ * or is a percentile of the durations observed since the previous sample. The background thread writes samples, and any
+ * thread may read them. The lock is never held together with another lock. */
 #include "engine/system/system_internal.h"
 
 #include <math.h>
@@ -13,13 +13,13 @@
 
 struct sample {
     int64_t us;
-    double values[KL__HISTORY_COLUMNS]; /* by column; NAN: there is none */
+    double values[KL__HISTORY_COLUMNS]; /* indexed by column; NAN if the value is unavailable */
 };
 
 struct kl__history {
-    struct kl_histogram_sum before[3]; /* as the last sample found them; the background thread's */
+    struct kl_histogram_sum before[3]; /* the histograms at the previous sample; used only by the background thread */
     pthread_mutex_t lock;
-    size_t n; /* samples since the start; guarded by lock, like them */
+    size_t n; /* number of samples taken since startup; `n` and `samples` are protected by lock */
     struct sample samples[SAMPLES];
 };
 
@@ -46,6 +46,7 @@ static void keep(struct sample *s, const struct kl_table *t, struct kl_slice nam
     }
 }
 
+/* Returns the histogram of the observations that were made between two readings. */
 static struct kl_histogram_sum difference(const struct kl_histogram_sum *now, const struct kl_histogram_sum *before) {
     struct kl_histogram_sum since = {.count = now->count - before->count};
     for (size_t i = 0; i <= KL_HISTOGRAM_BOUNDS; i++) {
@@ -54,7 +55,7 @@ static struct kl_histogram_sum difference(const struct kl_histogram_sum *now, co
     return since;
 }
 
-/* What so many percent of the durations did not pass, as exactly as the buckets know it. */
+/* Estimates a percentile of the durations, in microseconds, by linear interpolation within its histogram bucket. */
 static double percentile_us(const struct kl_histogram_sum *h, unsigned percent) {
     double wanted = (double)h->count * percent / 100, below = 0, low = 0, high = KL_HISTOGRAM_FIRST_NS / 1e3;
     size_t i = 0;
@@ -66,6 +67,8 @@ static double percentile_us(const struct kl_histogram_sum *h, unsigned percent) 
     return h->buckets[i] > 0 ? low + (high - low) * (wanted - below) / (double)h->buckets[i] : high;
 }
 
+/* Stores in the sample the 50th and 99th percentiles of the commit, request and live event durations since the previous
+ * sample. */
 static void keep_percentiles(struct kl_engine *e, struct sample *s, const struct kl_table *t) {
     static const char *const names[] = {"commit", "http_request", "live_event"};
     static const unsigned percentiles[] = {50, 99};
@@ -126,7 +129,7 @@ bool kl__history_newest(struct kl_engine *e, double ret[KL__HISTORY_COLUMNS]) {
     return found;
 }
 
-/* ---- showing them ---- */
+/* ---- generating rows ---- */
 
 static void put_sample(struct kl__sys *r, const struct kl_table *t, const struct sample *s) {
     kl__sys_time(r, s->us);

@@ -1,12 +1,13 @@
-/* information_schema: what the SQL standard asks for, by the standard's names. Open to every role, so it holds names
- * and shapes of things, never who owns or made them, nor a row; the text of a view is for those who may make one. */
+/* Generates the information_schema tables, with the names that the SQL standard defines. Every role can read them, so
+ * they contain only the names and structure of objects, and never owners, creators or data. A view's query is shown
+ * only to roles that may create views. */
 #include "engine/system/system_internal.h"
 
 #include <stdio.h>
 
 #define CATALOG "kalam"
 
-/* The three that many of these relations begin with. */
+/* Appends the catalog, schema and object name, which are the first three columns of many of these tables. */
 static void put_name(struct kl__sys *r, const char *ns, const char *name) {
     kl__sys_text(r, CATALOG);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns));
@@ -21,7 +22,7 @@ static void put_schemata(struct kl__sys *r) {
         }
         kl__sys_text(r, CATALOG);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(name));
-        for (int null = 0; null < 5; null++) { /* owner, character set, path: there are none */
+        for (int null = 0; null < 5; null++) { /* the owner, character set and SQL path columns are always NULL */
             kl__sys_null(r, KL_T_TEXT);
         }
     }
@@ -49,9 +50,10 @@ static void put_views(struct kl__sys *r) {
 /* ---- columns ---- */
 
 struct numeric {
-    int precision, radix, scale; /* -1: NULL */
+    int precision, radix, scale; /* -1 if the attribute does not apply, which is shown as NULL */
 };
 
+/* Returns the precision, radix and scale that the SQL standard reports for a type. */
 static struct numeric numeric_of(struct kl_type t) {
     switch (t.id) {
     case KL_T_SMALLINT:
@@ -75,6 +77,7 @@ static void put_i32_or_null(struct kl__sys *r, int i) {
     kl__sys_put(r, i >= 0 ? kl_val_int(KL_T_INT, i) : kl_val_null(KL_T_INT));
 }
 
+/* Appends the row of information_schema.columns for one column. */
 static void column_row(struct kl__sys *r, const struct kl_table *t, const struct kl__sys_col *c) {
     struct numeric n = numeric_of(c->type);
     put_name(r, t->ns, t->name);
@@ -115,8 +118,8 @@ static void key_rows(struct kl__sys *r, const struct kl_table *t, const char *na
     }
 }
 
-/* Keys of one table: its primary key by PostgreSQL's name for it, and its UNIQUE constraints. Either as constraints or
- * with their columns. */
+/* Appends rows for a table's primary key and UNIQUE constraints: one per key column if `columns` is set, otherwise one
+ * per constraint. The primary key is named as in PostgreSQL. */
 static void keys_of(struct kl__sys *r, const struct kl_table *t, bool columns) {
     const char *name = t->pk_name;
     if (t->n_pk > 0 && columns) {
@@ -146,7 +149,8 @@ static void put_constraints(struct kl__sys *r, bool columns) {
     }
 }
 
-/* Their names are one table's own, so that the standard's columns do not say which table has the condition. */
+/* Fills check_constraints. Constraint names are unique only within a table, so the standard's columns cannot identify
+ * the table, and two extra columns name it. */
 static void put_checks(struct kl__sys *r) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {

@@ -1,48 +1,62 @@
-/* Rows of system.* and information_schema.*: what the files system_*.c share. */
+/* Internal declarations for the files that generate the rows of system.* and information_schema.*.
+ *
+ * A function that fills a table appends its rows to a struct kl__sys, and shows only the rows that the session may see.
+ * It returns KL_E_TOO_LARGE, possibly without a message, or sets `failed`, if the rows do not fit in the arena. */
 #ifndef KL_ENGINE_SYSTEM_SYSTEM_INTERNAL_H
 #define KL_ENGINE_SYSTEM_SYSTEM_INTERNAL_H
 
 #include "engine/shard/writer.h"
 #include "engine/system/system.h"
 
-/* Rows under construction, all in the request's arena. Whoever fills a relation puts one value after the other, column
- * by column; after a failure puts do nothing. */
+/* A row builder that allocates from the request's arena. The caller appends values one at a time, in column order, and
+ * a new row starts automatically after the last column. After an allocation failure, further appends do nothing. */
 struct kl__sys {
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
-    const struct kl_until *until;         /* of the statement; may be NULL */
-    const struct kl_range_values *ranges; /* rows outside them may be left out; may be NULL */
+    const struct kl_until *until; /* the statement's deadline; may be NULL */
+    /* value ranges from the query's filter; rows outside them may be omitted; may be NULL */
+    const struct kl_range_values *ranges;
     struct kl_arena *arena;
     struct kl_val *vals;
     size_t width, n, cap;
-    size_t at; /* next column of the row being written */
+    size_t at; /* index of the next column to write in the current row */
     bool failed;
 };
 
-void kl__sys_put(struct kl__sys *r, struct kl_val v); /* borrows what v borrows */
+void kl__sys_put(struct kl__sys *r, struct kl_val v); /* Appends a value without copying the data that it points to. */
+/* Appends a NULL of the given type. */
 void kl__sys_null(struct kl__sys *r, uint8_t type);
-void kl__sys_text(struct kl__sys *r, const char *s); /* borrows; NULL: NULL */
+void kl__sys_text(struct kl__sys *r, const char *s); /* Appends a string without copying it, or NULL if s is NULL. */
+/* Appends a copy of a string as a value of the given type. */
 void kl__sys_copy(struct kl__sys *r, uint8_t type, struct kl_slice s);
-void kl__sys_optional(struct kl__sys *r, uint8_t type, struct kl_slice s); /* copies; empty: NULL */
+/* Appends a copy of a string, or NULL if the string is empty. */
+void kl__sys_optional(struct kl__sys *r, uint8_t type, struct kl_slice s);
+/* Appends a SMALLINT. */
 void kl__sys_i16(struct kl__sys *r, int64_t i);
+/* Appends an INT. */
 void kl__sys_i32(struct kl__sys *r, int64_t i);
+/* Appends a BIGINT. */
 void kl__sys_i64(struct kl__sys *r, int64_t i);
+/* Appends a BOOLEAN. */
 void kl__sys_bool(struct kl__sys *r, bool b);
-void kl__sys_time(struct kl__sys *r, int64_t us); /* 0: NULL */
-/* What is in the buffer; it can be used again afterwards. */
+void kl__sys_time(struct kl__sys *r, int64_t us); /* Appends a TIMESTAMP in Unix microseconds, or NULL if us is 0. */
+/* Appends a copy of the buffer's contents, and clears the buffer for reuse. */
 void kl__sys_buf(struct kl__sys *r, uint8_t type, struct kl_buf *b);
-void kl__sys_type(struct kl__sys *r, struct kl_type t);              /* its name in SQL */
-void kl__sys_default(struct kl__sys *r, const struct kl_default *d); /* NULL: none */
-/* A whole row, whose texts it copies: a kl__visit_values, with the struct kl__sys as ctx. */
+void kl__sys_type(struct kl__sys *r, struct kl_type t); /* Appends the SQL name of a type. */
+/* Appends a column default as SQL text, or NULL if there is no default. d may be NULL. */
+void kl__sys_default(struct kl__sys *r, const struct kl_default *d);
+/* Appends a whole row and copies its TEXT values. This is a kl__visit_values callback whose ctx is the struct
+ * kl__sys. */
 enum kl_rc kl__sys_copy_row(void *ctx, const struct kl_val *row, struct kl_err *err);
+/* Returns KL_E_TOO_LARGE if an append has failed, otherwise KL_OK. */
 static inline enum kl_rc kl__sys_rc(const struct kl__sys *r) { return r->failed ? KL_E_TOO_LARGE : KL_OK; }
 
 /* Returns the next table that the session may query, or NULL at the end. *position starts at 0. Listings use this so
  * that they hide the same tables as pg_catalog. */
 const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *position);
 
-/* A column as the catalog has it, and the two that every table ends with. */
+/* Describes a column for listings: either a catalog column or one of the system columns _seq and _deleted. */
 struct kl__sys_col {
     const char *name;
     uint32_t id, ordinal;
@@ -54,39 +68,65 @@ struct kl__sys_col {
     struct kl_declared declared;
 };
 typedef void kl__sys_visit_col(struct kl__sys *r, const struct kl_table *t, const struct kl__sys_col *c);
+/* Calls `visit` for each column of each table that the session may query. Includes _seq and _deleted, except for views
+ * and system tables. */
 void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit);
-/* Tables that a statement made, views too. */
+/* Returns true for a table or view that was created by a statement, and false for a system table. */
 static inline bool kl__sys_is_made(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM; }
 
-/* Each fills one relation, or says that it is none of its own: KL_E_DECLINED. */
+/* Fills a table that describes the catalog, such as system.tables. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *err);
+/* Fills a table of information_schema. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_information(struct kl__sys *r, uint32_t relation, struct kl_err *err);
+/* Fills a table that describes the server's users or activity. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err);
+/* Fills a table that describes topics. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err);
-void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl__other_rows *list); /* adds theirs */
+/* Appends the rows in `list` that were fetched from other nodes for this table and the session's user. */
+void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl__other_rows *list);
+/* Fills system.stats. */
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err);
-/* Of these, what is cheap enough to ask for every few seconds: all but what the catalog has. */
+/* Appends the rows of system.stats that are cheap enough to sample every few seconds. This excludes the server's
+ * version and state, and the counts of users and catalog objects. */
 enum kl_rc kl__sys_figures(struct kl__sys *r);
+/* Fills system.stats_history, oldest sample first. */
 enum kl_rc kl__sys_history(struct kl__sys *r);
+/* Fills system.cluster. */
 void kl__sys_cluster(struct kl__sys *r);
+/* Fills system.cluster_groups. */
 void kl__sys_cluster_groups(struct kl__sys *r);
 #define KL__HISTORY_COLUMNS 40
-/* The newest sample: a value for each column of system.stats_history, NAN for none. False: there is no sample yet. */
+/* Copies the newest sample into ret, indexed by the columns of system.stats_history, with NAN for missing values.
+ * Returns false if no sample has been taken yet. */
 bool kl__history_newest(struct kl_engine *e, double ret[KL__HISTORY_COLUMNS]);
+/* Fills system.requests, newest request first. */
 enum kl_rc kl__sys_requests(struct kl__sys *r);
+/* Fills system.problems. */
 enum kl_rc kl__sys_problems(struct kl__sys *r);
+/* Fills system.digests. Blocks until every node has hashed its entire store or has failed. */
 enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err);
 /* Fills system.quotas with the session's user, or with all users for an administrator. */
 enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err);
+/* Fills system.table_stats from the size cache, which it refreshes if necessary. */
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err);
+/* Fills system.user_stats: from the size cache for an administrator, and otherwise by measuring the user's
+ * partitions. */
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err);
+/* Fills system.sessions with the user's own logins, or with all logins for an administrator. */
 enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err);
+/* Fills system.tokens with the user's own agent tokens, or with all tokens for an administrator. */
 enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err);
+/* Fills system.streams with the durable streams of the session's user. */
 enum kl_rc kl__sys_streams(struct kl__sys *r, struct kl_err *err);
+/* Fills system.changes, reading only the change ids that r->ranges allows. */
 enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err);
+/* Fills system.exports with the user's own exports, or with all exports for an administrator. */
 enum kl_rc kl__sys_exports(struct kl__sys *r);
+/* Fills system.erasures. */
 enum kl_rc kl__sys_erasures(struct kl__sys *r, struct kl_err *err);
+/* Fills system.backup_schedules. */
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err);
+/* Fills system.manifest. */
 enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err);
 
 #endif

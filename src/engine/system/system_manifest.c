@@ -1,5 +1,5 @@
-/* system.manifest: one row for each partition that has archived files. Administrators see all of them, others their own
- * and those of SHARED tables that they may read. */
+/* Generates system.manifest, with one row per partition that has archived files. Administrators see all partitions.
+ * Other users see their own and those of the SHARED tables that they may read. */
 #include "engine/scan/tiers.h"
 #include "engine/system/system_internal.h"
 
@@ -8,6 +8,7 @@ struct listing {
     struct kl_table *table;
 };
 
+/* Appends the row for one partition. `text` is a scratch buffer. */
 static void put_row(const struct listing *l, const struct kl_manifest *m, struct kl_buf *text) {
     struct kl__sys *r = l->r;
     const char *scope = m->user.len > 0 ? m->user.ptr : "shared";
@@ -30,6 +31,7 @@ static void put_row(const struct listing *l, const struct kl_manifest *m, struct
     kl__sys_buf(r, KL_T_JSON, text);
 }
 
+/* Reads a partition's segments, and appends its row if the session may see it and any segment contains rows. */
 static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct listing *l = ctx;
     const struct kl_session *who = l->r->session;

@@ -1,19 +1,20 @@
-/* system.requests: the newest requests that were answered, in memory, without their values.
+/* Implements system.requests, an in-memory log of recently completed requests. Literal values are redacted from their
+ * SQL and error messages.
  *
- * Those that failed or were slow have a ring of their own, which quick successful ones never touch. Of the latter at
- * most QUICK_A_SECOND are kept, so that a busy server pays two loads for each request. Entries are written by loops and
- * read in the query pool, under a lock that is taken alone.
+ * Failed and slow requests have their own ring buffer, so fast successful requests cannot evict them. At most
+ * FAST_PER_SECOND fast requests are recorded each second, so on a busy server most requests cost only two atomic loads.
+ * Event loops write the entries and the query pool reads them. The lock is never held together with another lock.
  *
- * With logging.requests, requests are lines of the log too. */
+ * If logging.requests is enabled, requests are also written to the server log. */
 #include "base/log.h"
 #include "engine/system/system_internal.h"
 #include "sql/sql.h"
 
 #include <stdlib.h>
 
-#define KEPT 2048         /* entries of each ring */
-#define QUICK_A_SECOND 50 /* of which 2048 are the last minute of a busy server */
-#define SLOW_MS 1000      /* where slow statements are not logged */
+#define KEPT 2048         /* capacity of each ring buffer, in entries */
+#define QUICK_A_SECOND 50 /* at this rate, the ring buffer covers about 40 seconds */
+#define SLOW_MS 1000      /* threshold for slow requests if slow statement logging is disabled */
 #define SQL_BYTES 1000
 #define PATH_BYTES 200
 
@@ -22,20 +23,20 @@ enum text { ID, USER, PATH, SQL, CODE, ERROR, ADDRESS, TEXTS };
 struct entry {
     int64_t ended_us, took_ns, reported_ns;
     int status;
-    uint32_t ends[TEXTS]; /* in `bytes`, one after the other */
+    uint32_t ends[TEXTS]; /* end offset of each string in `bytes`, which holds them consecutively */
     char bytes[];
 };
 
 struct ring {
-    size_t n; /* entries since the start */
+    size_t n; /* number of entries added since startup */
     struct entry *entries[KEPT];
 };
 
 struct kl__request_log {
-    _Atomic int64_t second; /* of the quick ones that were kept last */
-    _Atomic unsigned quick; /* how many of that second */
+    _Atomic int64_t second; /* the monotonic-clock second in which a fast request was last counted */
+    _Atomic unsigned quick; /* number of fast requests counted in that second */
     pthread_mutex_t lock;
-    struct ring notable, others; /* guarded by lock */
+    struct ring notable, others; /* failed or slow requests, and all others; protected by lock */
 };
 
 struct kl__request_log *kl__request_log_new(void) {
@@ -63,6 +64,7 @@ static struct kl_slice text_of(const struct entry *e, enum text t) {
     return kl_slice(e->bytes + start, e->ends[t] - start);
 }
 
+/* Allocates an entry for a request, with its SQL and error message redacted. Returns NULL if memory runs out. */
 static struct entry *entry_new(const struct kl_request_end *r) {
     struct kl_buf bytes = {0}, sql = {0};
     uint32_t ends[TEXTS];
@@ -100,6 +102,7 @@ static void put_member(struct kl_buf *b, const char *name, struct kl_slice text)
     }
 }
 
+/* Writes a request to the server log, as a warning if it failed. */
 static void log_entry(const struct entry *e) {
     struct kl_buf members = {0};
     double ms = (double)e->took_ns / 1e6;
@@ -117,7 +120,8 @@ static void log_entry(const struct entry *e) {
     kl_buf_deinit(&members);
 }
 
-/* Loops may let a few more pass when a second begins. */
+/* Counts a fast request, and returns true if it is within the limit for the current second. The reset is not atomic, so
+ * concurrent event loops may admit a few extra requests when a new second begins. */
 static bool has_room_for_quick(struct kl__request_log *l, int64_t now_ns) {
     int64_t second = now_ns / 1000000000;
     if (atomic_load_explicit(&l->second, memory_order_relaxed) != second) {
@@ -165,7 +169,7 @@ static void put_entry(struct kl__sys *r, const struct entry *e) {
     kl__sys_optional(r, KL_T_TEXT, text_of(e, ADDRESS));
 }
 
-/* Entry i, counted from the newest; NULL: there are fewer. */
+/* Returns the i-th newest entry, counting from 0, or NULL if the ring buffer has no such entry. */
 static const struct entry *newest(const struct ring *ring, size_t i) {
     return i < KL_MIN(ring->n, (size_t)KEPT) ? ring->entries[(ring->n - 1 - i) % KEPT] : NULL;
 }

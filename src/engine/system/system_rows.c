@@ -1,6 +1,8 @@
-/* Writing the rows of a system relation, value after value. */
+/* Implements the row builder for system tables, and the helpers that list tables and columns. */
 #include "engine/system/system_internal.h"
 
+/* Returns the next cell to write, starting a new row and growing the array if necessary. If the arena is full, sets
+ * r->failed and returns a dummy cell. */
 static struct kl_val *next_cell(struct kl__sys *r) {
     static struct kl_val nowhere;
     if (r->at == 0) {
@@ -100,6 +102,7 @@ const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *posit
     return NULL;
 }
 
+/* Calls `visit` for the system columns _seq and _deleted of a table. */
 static void system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
     struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL, {0}};
     struct kl__sys_col deleted = {

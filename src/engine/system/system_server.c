@@ -1,5 +1,5 @@
-/* Relations about the server that runs: users, subscriptions, the audit log, jobs, transactions, settings, the log
- * file, this node. */
+/* Generates the system tables that describe the running server, such as its users, subscriptions, audit log, jobs,
+ * transactions, settings and log file. Also dispatches to the files that generate related tables. */
 #include "engine/agents/call_log.h"
 #include "engine/jobs/jobs.h"
 #include "engine/jobs/running.h"
@@ -10,6 +10,7 @@
 
 /* ---- users ---- */
 
+/* Appends the row of system.users for one account, with its password hash masked. */
 static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     static const char *const types[] = {[KL_AUTH_PASSWORD] = "password",
         [KL_AUTH_OAUTH] = "oauth",
@@ -24,8 +25,8 @@ static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     kl__sys_optional(r, KL_T_JSON, u->auth_data);
     kl__sys_text(r, u->storage_id.len > 0 ? "region" : "table");
     kl__sys_optional(r, KL_T_TEXT, u->storage_id);
-    kl__sys_i32(r, 0);  /* nobody is locked out: */
-    kl__sys_time(r, 0); /* who guesses is slowed */
+    kl__sys_i32(r, 0);  /* failed_login_attempts: accounts are never locked */
+    kl__sys_time(r, 0); /* locked_until: failed logins are throttled instead */
     kl__sys_time(r, u->last_login_us);
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, u->created_us));
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, u->updated_us));
@@ -36,7 +37,7 @@ static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     return kl__sys_rc(r);
 }
 
-/* ---- what happens ---- */
+/* ---- activity ---- */
 
 static enum kl_rc live_row(void *ctx, const struct kl_val *vals) {
     struct kl__sys *r = ctx;
@@ -73,6 +74,7 @@ static void put_progress(struct kl__sys *r, int percent) {
     }
 }
 
+/* Appends the row of system.jobs for one job. */
 static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
     struct kl__sys *r = ctx;
     const char *status = kl__job_status_name(job->status);
@@ -80,7 +82,7 @@ static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->type));
     kl__sys_text(r, status);
-    kl__sys_text(r, status); /* the only node leads */
+    kl__sys_text(r, status); /* leader_status, which always equals status */
     kl__sys_optional(r, KL_T_JSON, kl_slice_str(job->parameters));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(job->message));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(job->error));
@@ -107,7 +109,8 @@ struct job_nodes {
     struct kl_cluster_state cluster;
 };
 
-/* One member runs a job. For the others it is queued until they have applied its last record. */
+/* Appends one row per node for a job. Only one node runs the job. It is shown as queued for each other node until that
+ * node has applied the job's latest record. */
 static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
     const struct job_nodes *x = ctx;
     struct kl__sys *r = x->r;
@@ -126,6 +129,7 @@ static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
     return kl__sys_rc(r);
 }
 
+/* Fills system.job_nodes. A standalone server counts as the only node. */
 static enum kl_rc list_job_nodes(struct kl__sys *r) {
     struct job_nodes x = {r, {.n_members = 1, .members[0].node = (uint16_t)node_id(r->engine)}};
     if (r->engine->cluster != NULL) {
@@ -134,6 +138,7 @@ static enum kl_rc list_job_nodes(struct kl__sys *r) {
     return kl__jobs_each(r->engine->jobs, job_node_rows, &x);
 }
 
+/* Appends the row of system.transactions for one transaction. */
 static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
     const struct kl__txn_entry *e = KL_CONTAINER_OF(running, struct kl__txn_entry, running);
     static const char *const states[] = {[KL__TXN_OPEN_READ] = "open_read",
@@ -142,7 +147,8 @@ static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
         [KL__TXN_ROLLING_BACK] = "rolling_back",
         [KL__TXN_FAILED] = "failed"};
     struct kl__sys *r = ctx;
-    /* loads are spelled out: the compiler reads an atomic that is a subscript plainly */
+    /* The atomic loads are explicit because the compiler emits a plain load for an atomic that is used as an array
+     * subscript. */
     int64_t now = kl_clock_mono_ns(), active = KL_MAX(atomic_load(&e->active_ns), running->started_ns);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(e->id));
     kl__sys_copy(r, KL_T_TEXT, e->owner);
@@ -160,6 +166,7 @@ static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
 
 #define QUERY_SQL_BYTES 1000
 
+/* Appends the row of system.queries for one running request, if the session may see it. Literals are redacted. */
 static enum kl_rc query_row(void *ctx, struct kl__running *running) {
     const struct kl__query *q = KL_CONTAINER_OF(running, struct kl__query, running);
     struct kl__sys *r = ctx;
@@ -183,7 +190,7 @@ static enum kl_rc query_row(void *ctx, struct kl__running *running) {
     return kl__sys_rc(r);
 }
 
-/* ---- what the server says of itself ---- */
+/* ---- settings and the server log ---- */
 
 static enum kl_rc setting_row(void *ctx, const struct kl_setting *s) {
     struct kl__sys *r = ctx;

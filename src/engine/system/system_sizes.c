@@ -1,34 +1,36 @@
-/* system.table_stats and system.user_stats: how many rows there are, and what they take.
+/* Implements system.table_stats and system.user_stats, which report row counts and sizes.
  *
- * Nothing keeps a count, and counting reads everything. So a partition is counted as far as its first SURE_BYTES on
- * disk; the rest is guessed to be alike, by the size of its files, which the store knows. The store also knows about
- * how many rows there are in all: by that the guesses of a survey are corrected, for older files are packed more
- * tightly, and what is not on disk yet has no size. What is archived is known exactly. Rows that were deleted from an
- * archived file still count.
+ * No row counts are maintained, and an exact count would read everything. Instead, the rows in the first SAMPLE_BYTES
+ * of a partition on disk are counted, and the remainder is extrapolated from its size on disk, which the store knows.
+ * When all partitions are measured, the estimates are then scaled to match the store's approximate total row count,
+ * because older files are compressed more tightly and unflushed data has no size on disk yet. Counts of archived rows
+ * are exact, but include rows that were deleted after they were archived.
  *
- * All partitions together are a survey. It is made when somebody asks, is good for ten seconds and for twenty times as
- * long as it took, and of very many partitions it keeps the largest. One's own are measured at each look.
+ * The sizes of all partitions are measured on demand and cached. The cache is valid for ten seconds or for twenty times
+ * the duration of the measurement, whichever is longer, and retains only the largest partitions. For a user who is not
+ * an administrator, the user's own partitions are measured in every query.
  *
- * In the query pool. One survey at a time; others take the last one, or wait for the first. */
+ * Runs in the query pool. Only one thread refreshes the cache at a time. Other threads use the previous result, or wait
+ * if there is none yet. */
 #include "engine/scan/tiers.h"
 #include "engine/system/system_internal.h"
 
 #include <stdlib.h>
 
-#define STEP 500 /* rows between two looks at the size of the rest */
+#define STEP 500 /* number of rows to read between checks of the sampled size */
 #define SURE_BYTES (512 << 10)
 #define GOOD_NS 10000000000LL
 #define GOOD_TIMES 20
-#define KEPT 50000 /* partitions; up to twice as many meanwhile */
+#define KEPT 50000 /* partitions retained in the cache; up to twice as many during a refresh */
 #define SEGMENTS_BYTES ((size_t)64 << 20)
 
 struct size {
     uint32_t table;
-    char *user;                                                  /* NULL: a SHARED table's */
-    uint64_t rows, cold_rows, hot_bytes, cold_bytes, cold_files; /* cold_rows: of `rows` */
-    uint64_t uploads, upload_bytes; /* files of FILE columns; the same content counts each time */
-    uint64_t seen;                  /* hot rows that were counted, tombstones too */
-    double guessed;                 /* those that were not, and are not among `rows` yet */
+    char *user;                                                  /* owner of the partition; NULL for a SHARED table */
+    uint64_t rows, cold_rows, hot_bytes, cold_bytes, cold_files; /* `rows` includes cold_rows */
+    uint64_t uploads, upload_bytes; /* files in FILE columns; identical content counts once per upload */
+    uint64_t seen;                  /* hot rows that were read, including tombstones */
+    double guessed;                 /* estimate of the hot rows that were not read; not yet included in `rows` */
 };
 
 struct table_size {
@@ -37,12 +39,12 @@ struct table_size {
 };
 
 struct kl__survey {
-    pthread_mutex_t making; /* held while one is made */
-    pthread_mutex_t lock;   /* guards the rest; taken inside the other */
+    pthread_mutex_t making; /* held during a refresh */
+    pthread_mutex_t lock;   /* protects the fields below; acquired after refresh_lock */
     struct size *parts;
     struct table_size *tables;
     size_t n_parts, cap_parts, n_tables, cap_tables;
-    int64_t good_until_ns; /* 0: there is none yet */
+    int64_t good_until_ns; /* monotonic time when the cache expires; 0 if it has never been filled */
 };
 
 struct kl__survey *kl__survey_new(void) {
@@ -75,13 +77,16 @@ void kl__survey_free(struct kl__survey *s) {
 
 /* ---- one partition ---- */
 
+/* Counts a partition's hot rows until SAMPLE_BYTES on disk have been read, and extrapolates the remainder into
+ * ret->estimated. */
 static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, struct kl_err *err) {
     struct kl_store *store = p->engine->o.store;
     struct kl_key first, end;
     int64_t watermark;
     uint64_t raw = 0, sure = 0, rest = 0;
     KL_TRY(kl__watermark(p, &watermark, err));
-    kl_key_row(&first, &p->scope, p->table->id, watermark + 1); /* what is before are copies */
+    /* rows up to the watermark are copies of archived rows */
+    kl_key_row(&first, &p->scope, p->table->id, watermark + 1);
     kl_key_row(&end, &p->scope, p->table->id, INT64_MAX);
     struct kl_iter *it = kl__partition_iter(p, KL_CF_ROW);
     for (kl_iter_seek(it, kl_key_view(&first)); rest == 0 && kl_iter_valid(it); kl_iter_next(it)) {
@@ -99,6 +104,7 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
     return kl_iter_end(it, KL_OK, err);
 }
 
+/* Adds the number and size of a partition's uploaded files to *ret. */
 static enum kl_rc measure_uploads(const struct kl__partition *p, struct size *ret, struct kl_err *err) {
     struct kl_key files;
     enum kl_rc rc = KL_OK;
@@ -117,6 +123,7 @@ static enum kl_rc measure_uploads(const struct kl__partition *p, struct size *re
     return kl_iter_end(it, rc, err);
 }
 
+/* Measures a partition's hot rows, uploaded files and archived rows. */
 static enum kl_rc measure(
     struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, struct size *ret, struct kl_err *err) {
     const struct kl__partition p = {.engine = e, .table = t, .scope = *scope};
@@ -151,7 +158,7 @@ enum kl_rc kl__partition_measure(
     return KL_OK;
 }
 
-/* ---- the survey ---- */
+/* ---- the size cache ---- */
 
 struct surveying {
     struct kl_engine *engine;
@@ -172,6 +179,7 @@ static void keep_largest(struct kl__survey *s) {
     s->n_parts = KL_MIN(s->n_parts, (size_t)KEPT);
 }
 
+/* Measures a partition and adds it to its table's totals. A user's partition is also recorded individually. */
 static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct surveying *x = ctx;
     struct kl__survey *s = &x->new;
@@ -201,7 +209,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     return KL_OK;
 }
 
-/* The guesses become rows. */
+/* Scales the extrapolated row counts to match the store's estimate of its total rows, and adds them to `rows`. */
 static void correct_guesses(struct surveying *x) {
     struct kl__survey *s = &x->new;
     struct kl_store_stats store;
@@ -212,7 +220,8 @@ static void correct_guesses(struct surveying *x) {
         guessed += s->tables[i].all.guessed;
     }
     double by = guessed > 0 ? ((double)store.keys_estimate[KL_CF_ROW] - seen) / guessed : 0;
-    /* Copies of archived rows are among the store's, and after a start the files of large commits are not. */
+    /* Limit the factor, because the store's estimate includes copies of archived rows, and after a restart it omits the
+     * files of large commits. */
     by = by < 0.5 ? 1 : KL_MIN(by, 2.0);
     for (size_t i = 0; i < s->n_tables; i++) {
         s->tables[i].all.rows += (uint64_t)(by * s->tables[i].all.guessed);
@@ -243,6 +252,8 @@ static int64_t good_until(struct kl__survey *s) {
     return ns;
 }
 
+/* Measures all partitions and replaces the cache's contents. Leaves the cache unchanged on failure. The caller holds
+ * refresh_lock. */
 static enum kl_rc renew(struct kl__sys *r, struct kl_err *err) {
     struct kl__survey *s = r->engine->survey;
     struct surveying x = {.engine = r->engine};
@@ -264,7 +275,8 @@ static enum kl_rc renew(struct kl__sys *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* On KL_OK there is one, maybe the last. */
+/* Refreshes the cache if it has expired. On KL_OK the cache has contents, which may be stale if another thread is
+ * refreshing it. */
 static enum kl_rc see_to_survey(struct kl__sys *r, struct kl_err *err) {
     struct kl__survey *s = r->engine->survey;
     int64_t until = good_until(s);
@@ -303,7 +315,7 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {
         const struct kl_table *t = kl_cat_table_by_id(r->cat, s->tables[i].all.table);
-        if (t) { /* else dropped since */
+        if (t) { /* skip tables that were dropped after the measurement */
             put_table(r, t);
             kl__sys_i64(r, (int64_t)s->tables[i].partitions);
             put_sizes(r, &s->tables[i].all);
@@ -313,6 +325,7 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
     return kl__sys_rc(r);
 }
 
+/* Measures the session user's partition of each USER table, and appends a row for each one that is not empty. */
 static enum kl_rc put_own(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct kl_table *t = kl_cat_table_at(r->cat, i);

@@ -1,4 +1,5 @@
-/* system.stats: figures of the engine and the store, then those of the server around them. */
+/* Generates system.stats: the metrics of the engine and the store, followed by those that the server supplies through a
+ * callback. */
 #include "engine/jobs/jobs.h"
 #include "engine/system/system_internal.h"
 
@@ -31,6 +32,7 @@ static enum kl_rc count_user(void *ctx, const struct kl_user *u) {
 
 static uint64_t mean(const struct kl_histogram_sum *h) { return h->count > 0 ? h->sum / h->count : 0; }
 
+/* Appends the metrics of statements, caches, commits, queues, topics and jobs. */
 static void work_figures(struct kl__sys *r) {
     struct kl_engine_stats s;
     struct kl__job_counts jobs;

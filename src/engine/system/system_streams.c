@@ -1,4 +1,4 @@
-/* system.streams: the caller's own durable streams, without those that have ended. */
+/* Generates system.streams, which lists the session user's durable streams that have not expired. */
 #include "engine/durable/internal.h"
 #include "engine/system/system_internal.h"
 

@@ -1,11 +1,13 @@
-/* Topics, and how far consumer groups have come. SHOW TOPICS is for those who may consume. */
+/* Generates the system tables that describe topics, consumer groups and standing queries. SHOW TOPICS also reads these
+ * rows, and is open to the roles that may consume. */
 #include "engine/standing/standing.h"
 #include "engine/system/system_internal.h"
 #include "topic/topic.h"
 
 /* ---- topics ---- */
 
-/* [{"table", "op", "payload", "filter"}]. A source whose table was dropped is left out. */
+/* Appends a topic's sources as a JSON array of {"table", "op", "payload", "filter"} objects. Omits sources whose table
+ * was dropped. */
 static void put_routes(struct kl__sys *r, const struct kl_topic *t) {
     struct kl_buf b = {0};
     kl_buf_putc(&b, '[');
@@ -29,7 +31,7 @@ static void put_routes(struct kl__sys *r, const struct kl_topic *t) {
     kl_buf_deinit(&b);
 }
 
-/* The same for people: chat.messages insert, chat.messages update. */
+/* Appends a topic's sources as readable text, such as "chat.messages insert, chat.messages update". */
 static void put_sources(struct kl__sys *r, const struct kl_topic *t) {
     struct kl_buf b = {0};
     for (size_t i = 0; i < t->n_sources; i++) {
@@ -43,12 +45,12 @@ static void put_sources(struct kl__sys *r, const struct kl_topic *t) {
     kl_buf_deinit(&b);
 }
 
-/* 0: there is none. */
+/* Appends a limit, or NULL if it is 0, which means unlimited. */
 static void put_limit(struct kl__sys *r, uint8_t type, uint64_t limit) {
     kl__sys_put(r, limit > 0 ? kl_val_int(type, (int64_t)limit) : kl_val_null(type));
 }
 
-/* What a partition has. */
+/* The offsets and size of one topic partition. */
 struct partition {
     struct kl_topic_position at;
     uint64_t bytes;
@@ -60,6 +62,7 @@ static enum kl_rc measure(
     return kl_topic_size(e->topics, t, i, &ret->bytes, err);
 }
 
+/* Appends one row of system.topic_partitions for each partition of a topic. */
 static enum kl_rc put_partitions(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
     for (uint32_t i = 0; i < t->options.partitions; i++) {
         struct partition p;
@@ -83,7 +86,7 @@ static void add_lag(void *ctx, const struct kl_topic_group *g) {
     kl_map_put(lags, g->name, (void *)(before + g->lag));
 }
 
-/* How many groups there are, and how far the last one is behind. */
+/* Appends the number of consumer groups and the largest lag among them. */
 static enum kl_rc put_lag(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
     struct kl_map lags = {0};
     struct kl_map_entry *group;
@@ -98,6 +101,7 @@ static enum kl_rc put_lag(struct kl__sys *r, struct kl_topic *t, struct kl_err *
     return rc;
 }
 
+/* Appends the row of system.topics for one topic. */
 static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
     const struct kl_topic_options *o = &t->options;
     uint64_t messages = 0, bytes = 0;
@@ -177,7 +181,7 @@ enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *e
         enum kl_rc (*put)(struct kl__sys *r, struct kl_topic *t, struct kl_err *err);
     } known[] = {{KL_SYS_TOPICS, put_topic}, {KL_SYS_TOPIC_PARTITIONS, put_partitions},
         {KL_SYS_TOPIC_GROUPS, put_groups}, {KL_SYS_TOPIC_OFFSETS, put_offsets}};
-    if (relation == KL_SYS_TOPIC_QUERIES) { /* users see their own */
+    if (relation == KL_SYS_TOPIC_QUERIES) { /* users other than administrators see only their own standing queries */
         bool sees_all = kl_role_is_admin(r->session->role);
         struct kl_slice user = sees_all ? KL_SLICE_NONE : r->session->user;
         return sees_all || user.len > 0 ? kl__standing_each(r->engine, user, kl__sys_copy_row, r, err) : KL_OK;
@@ -193,12 +197,12 @@ enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *e
     return KL_E_DECLINED;
 }
 
-/* ---- for the metrics ---- */
+/* ---- metrics ---- */
 
 uint64_t kl_engine_topic_lags(struct kl_engine *e, kl_visit_lag *visit, void *ctx) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     uint64_t bytes = 0, size;
-    struct kl_err err; /* a topic that cannot be read is left out */
+    struct kl_err err; /* ignored: a topic that cannot be read is skipped */
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         struct kl_map lags = {0};

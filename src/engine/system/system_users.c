@@ -1,4 +1,4 @@
-/* Sessions, tokens and quotas of users, and what happens to their data: exports and erasures. */
+/* Generates the system tables that describe users' sessions, agent tokens, quotas, exports and erasures. */
 #include "auth/agent.h"
 #include "engine/quota/quota.h"
 #include "engine/system/system_internal.h"
@@ -7,16 +7,17 @@
 
 /* ---- sessions ---- */
 
+/* Appends the row of system.sessions for one login. */
 static enum kl_rc session_row(void *ctx, const struct kl_login *l) {
     struct kl__sys *r = ctx;
     struct kl_buf id = {0};
     kl_hex_encode(&id, kl_slice(l->grant.session, sizeof l->grant.session));
     kl__sys_buf(r, KL_T_TEXT, &id);
     kl_buf_deinit(&id);
-    kl__sys_null(r, KL_T_BIGINT); /* of a bridge to PostgreSQL, which there is not */
+    kl__sys_null(r, KL_T_BIGINT); /* backend_pid: a login has no PostgreSQL backend process */
     kl__sys_null(r, KL_T_TEXT);
     kl__sys_text(r, "active");
-    kl__sys_null(r, KL_T_TEXT); /* a transaction belongs to a request */
+    kl__sys_null(r, KL_T_TEXT); /* transaction_id: transactions belong to requests rather than to logins */
     kl__sys_null(r, KL_T_TEXT);
     kl__sys_bool(r, false);
     kl__sys_optional(r, KL_T_TEXT, l->address);
@@ -35,12 +36,13 @@ enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err) {
     return kl_login_each(r->engine->o.tokens, user, session_row, r, err);
 }
 
-/* ---- tokens of agents ---- */
+/* ---- agent tokens ---- */
 
 static void put_limit(struct kl__sys *r, uint64_t rows) {
     kl__sys_put(r, rows > 0 ? kl_val_i64((int64_t)rows) : kl_val_null(KL_T_BIGINT));
 }
 
+/* Appends the row of system.tokens for one agent token. */
 static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
     struct kl__sys *r = ctx;
     struct kl_buf scopes = {0};
@@ -103,18 +105,19 @@ enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err) {
 }
 
 /* ---- exports ----
- * Those that are done are files; the others are jobs. SHOW EXPORT is for every role: without rights on system relations
- * a session sees its own. */
+ * Completed exports are listed from their files, and all others from their jobs. Every role can run SHOW EXPORT, so a
+ * session that is not an administrator's sees only its own exports. */
 
 struct exports {
     struct kl__sys *r;
-    struct kl_engine_node node; /* where clients reach it */
+    struct kl_engine_node node; /* supplies this node's API address for download URLs */
 };
 
 static bool may_see(const struct kl__sys *r, struct kl_slice user) {
     return kl_role_is_admin(r->session->role) || kl_slice_eq(r->session->user, user);
 }
 
+/* Appends the row for a completed export, with its download URL. */
 static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     struct exports *x = ctx;
     struct kl_buf message = {0};
@@ -138,7 +141,8 @@ static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     return kl__sys_rc(x->r);
 }
 
-/* Why one failed is for administrators: system.jobs has it. */
+/* Appends the row for an export job that has not completed. The cause of a failure is omitted, because it is meant only
+ * for administrators, who can find it in system.jobs. */
 static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
     struct exports *x = ctx;
     size_t prefix = strlen(KL__EXPORT_KEY);
@@ -170,6 +174,7 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
 
 /* ---- erasures ---- */
 
+/* Appends the row of system.erasures for one erasure. */
 static enum kl_rc erasure_row(void *ctx, const struct kl__erasure *x) {
     struct kl__sys *r = ctx;
     struct kl_buf hex = {0};

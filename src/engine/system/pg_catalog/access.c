@@ -1,4 +1,4 @@
-/* Our roles and policies as PostgreSQL's privileges, and the sizes that a caller may know. */
+/* Maps KalamDB's roles and policies to PostgreSQL's privileges, and determines which table sizes a caller may see. */
 #include "engine/system/pg_catalog/internal.h"
 
 static bool has_policy(const struct kl_session *s, const struct kl_table *t, unsigned command) {
@@ -38,7 +38,8 @@ const struct kl__pg_object *kl__pg_group_of(const struct kl__pg_catalog *c, cons
     return group;
 }
 
-/* Of a USER table the caller's own partition. Where policies hide rows, their number is hidden too. */
+/* For a USER table, only the caller's own partition is measured. If policies hide rows from the caller, the size is
+ * hidden too. */
 enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct kl__pg_size *ret, struct kl_err *err) {
     struct kl__partition_size size;
     *ret = (struct kl__pg_size){-1, -1};

@@ -1,5 +1,5 @@
-/* Defaults, indexes, constraints and views as SQL, in the forms that tools take apart with regular expressions.
- * Expressions stay as they were written; PostgreSQL would print its parse tree. */
+/* Formats defaults, indexes, constraints and views as SQL. The layout follows PostgreSQL's, because tools parse it with
+ * regular expressions. Expressions are shown as the user wrote them, whereas PostgreSQL deparses its parse tree. */
 #include "engine/system/pg_catalog/internal.h"
 
 static void write_literal(const struct kl__pg_catalog *c, const struct kl_column *col, struct kl_buf *out) {
@@ -76,6 +76,7 @@ void kl__pg_write_condition(const char *sql, struct kl_buf *out) {
     }
 }
 
+/* Writes the REFERENCES clause of a foreign key, with its actions and options. */
 static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
     const struct kl_key_rules *rules = &o->reference->key->rules;
     kl_buf_puts(out, " REFERENCES ");

@@ -1,5 +1,5 @@
-/* The functions of pg_functions.def that look into the catalog, but for those about privileges. As in PostgreSQL a name
- * that nothing has is an error, and an OID that nothing has gives NULL. */
+/* Implements the functions in pg_functions.def that read the catalog, except for the privilege functions
+ * (privileges.c). As in PostgreSQL, an unknown name is an error and an unknown OID yields NULL. */
 #include "auth/agent.h"
 #include "engine/jobs/connections.h"
 #include "engine/system/pg_catalog/internal.h"
@@ -40,6 +40,8 @@ enum kl_rc kl__pg_argument(struct kl__pg_call *f, size_t i, enum kl__pg_kind kin
 
 /* ---- casts ---- */
 
+/* Converts the argument to an OID, for a cast to regclass or a similar type. With missing_ok, as in to_regclass(), the
+ * argument is always treated as a name, and an unknown name yields NULL. */
 static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool may_lack) {
     const struct kl__pg_object *o;
     uint32_t oid;
@@ -57,6 +59,7 @@ static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool
     return KL_OK;
 }
 
+/* Converts the argument from an OID to the object's name, for the output of regclass and similar types. */
 static enum kl_rc name_of_oid(struct kl__pg_call *f, enum kl__pg_kind kind) {
     int64_t oid;
     KL_TRY(number_at(f, 0, &oid));
@@ -84,14 +87,14 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     if (type == NULL) {
         kl_buf_puts(&f->out, kl_slice_eq_str(text_at(f, 0), "0") ? "-" : "???");
     } else if (type->oid == kl_pg_types[KL_PG_BPCHAR].oid && !f->args[1].null && modifier < 0) {
-        kl_buf_puts(&f->out, type->name); /* "character" would mean a length of 1 */
+        kl_buf_puts(&f->out, type->name); /* write "bpchar", because "character" would imply a length of 1 */
     } else {
         kl__pg_write_type(f->c, type, modifier >= 0 && modifier <= INT32_MAX ? (int32_t)modifier : -1, &f->out);
     }
     return KL_OK;
 }
 
-/* Whether one pair of parentheses holds all of it. */
+/* Returns true if a single pair of parentheses encloses the whole expression. */
 static bool is_enclosed(struct kl_slice sql) {
     int depth = 0;
     char quote = 0;
@@ -253,7 +256,7 @@ enum kl_rc kl__pg_call_type_is_visible(struct kl__pg_call *f) { return is_visibl
 
 /* ---- sizes ---- */
 
-/* Indexes are counted with their table. */
+/* Adds a table's size to *bytes. Any other relation, such as an index, adds nothing. */
 static enum kl_rc add_size(struct kl__pg_call *f, const struct kl__pg_object *o, int64_t *bytes) {
     struct kl__pg_size size = {0};
     KL_TRY(o->letter == 'r' ? kl__pg_measure(f->c, o->table, &size, f->err) : KL_OK);
@@ -277,7 +280,7 @@ enum kl_rc kl__pg_call_database_size(struct kl__pg_call *f) {
     return KL_OK;
 }
 
-/* The next unit is taken from 10240 on. */
+/* Implements pg_size_pretty(). It switches to the next larger unit when the rounded amount reaches 10240. */
 enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
     static const char *const units[] = {"bytes", "kB", "MB", "GB", "TB", "PB"};
     double size;
@@ -295,7 +298,8 @@ enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
 
 /* ---- server and connection ---- */
 
-/* Drivers read the version of the grammar out of it. */
+/* Implements version(). Clients of the PostgreSQL protocol get a PostgreSQL version string, from which drivers
+ * determine the SQL features that they can use. */
 enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
     bool postgres = f->c->session->connection != NULL;
     return give_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
@@ -303,7 +307,8 @@ enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
 
 enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return give_text(f, f->c->database); }
 
-/* There are no numbers of transactions. Tools compare this one with xmin, to learn whether definitions have changed. */
+/* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
+ * Tools compare it with xmin to detect changed definitions. */
 enum kl_rc kl__pg_call_txid_current(struct kl__pg_call *f) {
     kl_buf_u64(&f->out, kl_cat_version(f->c->cat) % INT32_MAX + 3);
     return KL_OK;
@@ -349,7 +354,8 @@ static enum kl_rc cancel_if_meant(void *ctx, const struct kl_activity *a) {
     return KL_OK;
 }
 
-/* False for a connection that the caller does not see, as for one that does not exist. */
+/* Implements pg_cancel_backend(). Returns false both for a connection that does not exist and for one that the caller
+ * may not see. */
 enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
     struct cancelling x = {.by = f->c->session};
     KL_TRY(kl_agent_refuse(x.by, "pg_cancel_backend()", f->err));

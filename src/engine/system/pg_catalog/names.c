@@ -1,13 +1,14 @@
-/* Objects by their names in SQL, as casts to regclass and its like read them, and the names that are written back. */
+/* Resolves SQL names to objects, as casts to regclass and similar types do, and formats objects' names for output. */
 #include "engine/system/pg_catalog/internal.h"
 
 #include "sql/func/func.h"
 
 #include <ctype.h>
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
-/* One part from the start of *rest, into text. Unquoted letters become small. */
+/* Reads one identifier from the start of *rest into `text` and advances *rest. Unquoted letters are converted to
+ * lowercase. Returns its length, or 0 if it is empty or has no closing quote. */
 static size_t read_part(struct kl_slice *rest, char *text) {
     bool quoted = rest->len > 0 && rest->ptr[0] == '"';
     size_t i = quoted, n = 0;
@@ -54,6 +55,8 @@ static const struct kl__pg_object *find_schema(const struct kl__pg_catalog *c, s
     return kl__pg_by_name(c, KL__PG_SCHEMA, NULL, written);
 }
 
+/* Finds an object by a name that may be qualified. Sets *ret to NULL if there is no such object, but fails if the
+ * schema does not exist. */
 static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice text,
     struct kl_arena *arena, const struct kl__pg_object **ret, struct kl_err *err) {
     struct kl__pg_name name;
@@ -68,7 +71,8 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
     return KL_OK;
 }
 
-/* By its name in pg_type, or by any spelling that a column's definition takes. */
+/* Finds a type by its name in pg_type, or by any spelling that a column definition accepts. Sets *ret to NULL if there
+ * is no such type. */
 static enum kl_rc find_type(struct kl__pg_catalog *c, struct kl_slice text, struct kl_arena *arena,
     const struct kl__pg_object **ret, struct kl_err *err) {
     struct kl_err ignored = {0};
@@ -113,7 +117,7 @@ enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct k
                               KL_FMT(kl_utf8_cut(text, 200)));
 }
 
-/* ---- writing ---- */
+/* ---- formatting ---- */
 
 void kl__pg_write_ident(const char *name, struct kl_buf *out) { kl_sql_quote_ident(kl_slice_str(name), out); }
 
@@ -140,7 +144,7 @@ void kl__pg_write_type(
     const struct kl__pg_catalog *c, const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
     const struct kl__pg_object *base = type->element != NULL ? type->element : type;
     const char *name = kl__pg_is_made(base) ? "" : kl_pg_types[base->builtin].sql_name;
-    const char *zone = strstr(name, " with"); /* stands behind the modifier */
+    const char *zone = strstr(name, " with"); /* a suffix such as "with time zone" goes after the modifier */
     if (kl__pg_is_made(base)) {
         kl__pg_write_name(c, base, false, out);
     }

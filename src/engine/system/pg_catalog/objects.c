@@ -1,13 +1,13 @@
-/* Everything that has an OID, as far as the session may see it, listed once for a statement. All relations and
- * functions answer from this list, so an object that is not in it shows nowhere.
+/* Builds the list of all objects that have an OID and that the session may see, once per statement. Every catalog
+ * relation and function reads this list, so an object that is not in it is hidden everywhere.
  *
- *   OID                    of
- *   below 16384            what is built in
- *   16384 + 8 * id + k     a table or index with this id, and what it has exactly one of
- *   2^30 + hash of names   schemas, accounts, and the parts that a table may have many of
+ *   OID                    object
+ *   below 16384            built-in objects
+ *   16384 + 8 * id + k     the table, index or enum with this id, and the parts of which it has at most one
+ *   2^30 + hash of names   schemas, accounts, and the parts of which a table may have several
  *
- * So OIDs need no storage, and are the same after a restart and on every server of a cluster. An object whose OID is
- * taken gets the next free one. */
+ * OIDs therefore need no storage, and are the same after a restart and on every node of a cluster. If an OID is already
+ * in use, the object gets the next free one. */
 #include "engine/system/pg_catalog/internal.h"
 #include "sql/bind/search_path.h"
 
@@ -15,7 +15,7 @@
 
 #define OID_PUBLIC 2200
 #define OID_INFORMATION_SCHEMA 13000
-#define OID_SYSTEM 14000 /* its relations follow */
+#define OID_SYSTEM 14000 /* OID of the schema "system"; its tables have the following OIDs */
 #define OID_FIRST_FUNCTION 9000
 #define OID_FIRST_HASHED (1u << 30)
 #define NAME_KEY_BYTES 160
@@ -28,9 +28,9 @@ static uint32_t oid_of_name(enum kl__pg_kind kind, uint32_t parent, struct kl_sl
     return OID_FIRST_HASHED + (uint32_t)(XXH3_64bits_withSeed(name.ptr, name.len, (uint64_t)parent << 8 | kind) >> 35);
 }
 
-/* ---- finding ---- */
+/* ---- lookup ---- */
 
-/* Names of accounts differ by case; all others are found in any. */
+/* Builds the key for c->by_name in `key`. Role names are case-sensitive, and all other names are case-insensitive. */
 static struct kl_slice name_key(
     enum kl__pg_kind kind, const struct kl__pg_object *schema, struct kl_slice name, char key[NAME_KEY_BYTES]) {
     uint32_t parent = kl__pg_oid(schema);
@@ -107,7 +107,8 @@ static const char *keep(struct kl__pg_catalog *c, const char *made) {
     return made != NULL ? made : "";
 }
 
-/* o.oid 0: a hash of its name. */
+/* Adds a copy of `o` to the list and returns it. If o.oid is 0, the OID is derived from a hash of the name. If the
+ * arena is full, sets c->failed and returns a placeholder. */
 static struct kl__pg_object *add(struct kl__pg_catalog *c, struct kl__pg_object o) {
     struct kl__pg_object *made = KL_ARENA_NEW(&c->arena, struct kl__pg_object);
     if (made == NULL) {
@@ -142,7 +143,8 @@ static void add_array_type(struct kl__pg_catalog *c, struct kl__pg_object *eleme
         ADD(c, TYPE, .oid = oid, .letter = 'b', .name = name, .schema = element->schema, .element = element);
 }
 
-/* Drivers tell arrays from other types by the names of these. */
+/* Adds a type's input, output, receive and send functions. Drivers use the names of these functions to distinguish
+ * arrays from other types. */
 static void add_codecs(struct kl__pg_catalog *c, const char *prefix, uint32_t type, uint32_t first_oid) {
     static const char *const endings[] = {"in", "out", "recv", "send"};
     const uint32_t returns[] = {type, kl_pg_types[KL_PG_TEXT].oid, type, kl_pg_types[KL_PG_BYTEA].oid};
@@ -152,6 +154,7 @@ static void add_codecs(struct kl__pg_catalog *c, const char *prefix, uint32_t ty
     }
 }
 
+/* Adds the built-in types, with their array types and I/O functions. */
 static void add_builtin_types(struct kl__pg_catalog *c) {
     uint32_t function_oid = OID_FIRST_FUNCTION;
     add_codecs(c, "array_", 2277, function_oid);
@@ -171,6 +174,7 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     }
 }
 
+/* Adds pg_catalog and every namespace that the session may see. */
 static void add_schemas(struct kl__pg_catalog *c) {
     ADD(c, SCHEMA, .oid = KL__OID_PG_CATALOG, .name = "pg_catalog");
     for (size_t i = 0; i < kl_cat_n_namespaces(c->cat); i++) {
@@ -186,7 +190,7 @@ static void add_schemas(struct kl__pg_catalog *c) {
     }
 }
 
-/* The groups have the names that policies know them by. */
+/* Adds the group roles, under the names that policies use for them, and the caller's own account. */
 static void add_roles(struct kl__pg_catalog *c) {
     const struct kl_session *s = c->session;
     ADD(c, ROLE, .oid = KL__OID_OWNER, .letter = 'g', .name = KL__PG_OWNER, .account.role = KL_ROLE_DBA);
@@ -253,6 +257,8 @@ bool kl__pg_has_default(const struct kl_column *col) {
            !(col->def.kind == KL_DEFAULT_LITERAL && col->def.value.null);
 }
 
+/* Adds the objects that belong to a table: its indexes, constraints, defaults, sequences and policies, and the rule of
+ * a view. Foreign keys are added later, when all tables are listed. */
 static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *table) {
     const struct kl_table *t = table->table;
     if (t->n_pk > 0) {
@@ -287,6 +293,8 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
     }
 }
 
+/* Adds a table or view with its row type and dependent objects, if the session may query it. System tables are listed
+ * as views. */
 static void add_table(struct kl__pg_catalog *c, struct kl_table *t) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, t->ns));
     if (schema == NULL || schema->oid == OID_INFORMATION_SCHEMA || !kl_auth_may_query(c->session, t)) {
@@ -312,7 +320,8 @@ const struct kl__pg_object *kl__pg_object_of(const struct kl__pg_catalog *c, con
     return o != NULL && o->table == t && kl__pg_is_table(o) ? o : NULL;
 }
 
-/* The parts of a table follow it in the list. */
+/* Returns the object for an index of `table`, or NULL. A NULL `index` selects the primary key. A table's indexes
+ * directly follow it in the list. */
 static const struct kl__pg_object *index_of(const struct kl__pg_object *table, const struct kl_index *index) {
     const struct kl__pg_object *o = table != NULL ? table->next : NULL;
     while (o != NULL && o->relation == table && (o->letter != 'i' || o->index != index)) {
@@ -321,7 +330,7 @@ static const struct kl__pg_object *index_of(const struct kl__pg_object *table, c
     return o != NULL && o->relation == table ? o : NULL;
 }
 
-/* A key to a table that the session does not see is left out. */
+/* Adds a table's foreign keys, except for those that reference a table that the session cannot see. */
 static void add_foreign_keys(struct kl__pg_catalog *c, const struct kl__pg_object *table) {
     for (size_t i = 0; i < table->table->n_foreign_keys; i++) {
         const struct kl_foreign_key *key = &table->table->foreign_keys[i];

@@ -1,8 +1,9 @@
-/* pg_depend. Tools read from it which column a sequence fills, which index serves a constraint, and which views go
- * with a table. */
+/* Fills pg_depend. Tools use it to find the column that owns a sequence, the index that implements a constraint, and
+ * the views that depend on a table. */
 #include "engine/system/pg_catalog/internal.h"
 
-/* how: 'n' only CASCADE drops it with `on`, 'a' it goes with it, 'i' it is a part of it. */
+/* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
+ * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
 static void depends(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl__pg_object *on, int attnum, char how) {
     static const uint32_t listed_in[KL__PG_KINDS] = {[KL__PG_SCHEMA] = 2615,
@@ -36,6 +37,7 @@ static void of_constraint(struct kl__pg_rows *r, const struct kl__pg_object *o) 
     }
 }
 
+/* Appends the dependencies of a table, view, index or sequence. */
 static void of_class(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     if (o->letter == 'i' && o->partner != NULL) {
         depends(r, o, o->partner, 0, 'i');
@@ -56,6 +58,7 @@ static void of_class(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     }
 }
 
+/* Appends the dependencies of a column default: its column, and its sequence if it has one. */
 static void of_default(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     const struct kl_default *d = &o->column->def;
     depends(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
@@ -80,7 +83,8 @@ static void view_names(void *ctx, struct kl_slice ns, struct kl_slice name) {
     }
 }
 
-/* On whole tables; PostgreSQL names the columns. */
+/* Appends the dependencies of a view's rule. They refer to whole tables, whereas PostgreSQL lists individual
+ * columns. */
 static enum kl_rc of_rule(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     depends(r, o, o->relation, 0, 'i');
     KL_TRY(kl_until_check(r->c->until, err));

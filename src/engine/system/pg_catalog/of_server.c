@@ -1,5 +1,5 @@
-/* The relations of pg_catalog that describe the database, accounts, connections and settings. Only administrators see
- * other accounts than their own, and nobody sees a password's hash. */
+/* Fills the pg_catalog relations that describe the database, accounts, connections and settings. Only administrators
+ * see accounts other than their own, and password hashes are never shown. */
 #include "engine/jobs/connections.h"
 #include "engine/system/pg_catalog/internal.h"
 #include "sql/settings/settings.h"
@@ -21,7 +21,7 @@ static enum kl_rc fill_tablespace(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Sessions have no other zone. */
+/* Lists only UTC, because sessions support no other time zone. */
 static enum kl_rc fill_zones(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(abbrev, "UTC"), COL(utc_offset, "00:00:00"), COL(is_dst, false));
     if (kl_table_col(r->relation, KL_S("name")) >= 0) {
@@ -76,6 +76,7 @@ static enum kl_rc fill_members(struct kl__pg_rows *r, struct kl_err *err) {
 
 static struct kl_val moment(int64_t us) { return us != 0 ? kl_val_int(KL_T_DATETIME, us) : kl_val_null(KL_T_DATETIME); }
 
+/* Appends the row of pg_stat_activity for one connection, if the session may see it. */
 static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     static const char *const states[] = {[KL_ACTIVITY_IDLE] = "idle",
         [KL_ACTIVITY_ACTIVE] = "active",
@@ -94,7 +95,7 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     }
     r->failed |=
         kl_settings_get(a->connection->settings, KL_S("application_name"), &r->arena, &application, &ignored) != KL_OK;
-    /* As in system.queries, an administrator does not learn the values in other people's statements. */
+    /* As in system.queries, literals in other users' statements are redacted, even for an administrator. */
     if (!kl_slice_eq(a->user, r->c->session->user) || kl_sql_has_secret(query) || !kl_utf8_valid(query)) {
         kl_sql_redact(query, KL_ACTIVITY_QUERY_MAX, &r->text);
     } else {
@@ -109,7 +110,7 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     return r->failed ? KL_E_TOO_LARGE : KL_OK;
 }
 
-/* Those of this server. */
+/* Fills pg_stat_activity with the connections of this node only. */
 static enum kl_rc fill_activity(struct kl__pg_rows *r, struct kl_err *err) {
     KL_TRY(kl__pg_is_read(r, "usesysid") ? kl__pg_list_accounts(r->c, err) : KL_OK);
     return kl_engine_each_connection(r->c->engine, activity_row, r);
@@ -123,7 +124,7 @@ static enum kl_rc fill_gssapi(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A duration is a number of milliseconds here. */
+/* Returns a setting's value as pg_settings shows it. A duration is converted to a number of milliseconds. */
 static struct kl_val setting_value(struct kl__pg_rows *r, const struct kl_setting_def *d, struct kl_slice value) {
     if (d->type != KL_SETTING_DURATION) {
         return kl_val_text(value);
@@ -132,6 +133,7 @@ static struct kl_val setting_value(struct kl__pg_rows *r, const struct kl_settin
     return kl__pg_take_text(r);
 }
 
+/* Fills pg_settings with the connection's settings, or with their defaults if the session has no connection. */
 static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const types[] = {[KL_SETTING_TEXT] = "string",
         [KL_SETTING_BOOL] = "bool",

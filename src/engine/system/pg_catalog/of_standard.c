@@ -1,7 +1,8 @@
-/* information_schema with PostgreSQL's columns and spellings. */
+/* Fills information_schema with the columns and values that PostgreSQL uses, for clients of its protocol. */
 #include "engine/system/pg_catalog/internal.h"
 
-#define TEXT_BYTES_MAX 1073741824 /* what PostgreSQL says of a text without a length */
+/* the octet length that PostgreSQL reports for a string type without a declared length */
+#define TEXT_BYTES_MAX 1073741824
 
 static const char *yes_or_no(bool yes) { return yes ? "YES" : "NO"; }
 
@@ -31,6 +32,7 @@ static enum kl_rc fill_schemata(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fills information_schema.tables. */
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         if (kl__pg_is_table(o)) {
@@ -63,6 +65,7 @@ static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- columns ---- */
 
+/* Sets the precision, scale and length columns of the last row for a built-in type. */
 static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
     const struct kl_pg_type *info = &kl_pg_types[t.type->builtin];
     uint8_t id = t.type->builtin;
@@ -101,6 +104,7 @@ static struct kl_val digits_of(struct kl__pg_rows *r, int64_t i) {
     return kl__pg_take_text(r);
 }
 
+/* Sets the identity_* columns of the last row from an identity column's sequence. */
 static void set_identity(struct kl__pg_rows *r, const struct kl_column *col) {
     const struct kl_sequence *s = &col->def.sequence;
     SET(r, COL(is_identity, "YES"), COL(identity_generation, s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT"),
@@ -109,6 +113,7 @@ static void set_identity(struct kl__pg_rows *r, const struct kl_column *col) {
         COL(identity_minimum, digits_of(r, s->min)));
 }
 
+/* Appends the row of information_schema.columns for one column. */
 static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table, const struct kl_column *col) {
     int attnum = kl__pg_attnum(table->table, col);
     table_row(r, table);
@@ -135,7 +140,7 @@ static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Those of identity columns are not listed. */
+/* Fills information_schema.sequences. The sequences of identity columns are not listed. */
 static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         if (o->letter != 'S' || kl__pg_is_identity(o->column)) {
@@ -156,6 +161,7 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- constraints ---- */
 
+/* Fills information_schema.table_constraints. */
 static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
         const char *type = o->letter == 'p'   ? "PRIMARY KEY"
@@ -188,7 +194,8 @@ static enum kl_rc fill_key_columns(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A foreign key uses the table that it references. */
+/* Returns the table that a constraint uses: the referenced table for a foreign key, and otherwise the constraint's own
+ * table. */
 static const struct kl__pg_object *table_used_by(const struct kl__pg_object *o) {
     return o->letter == 'f' ? o->partner->relation : o->relation;
 }
@@ -215,13 +222,15 @@ static enum kl_rc fill_used_tables(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fills information_schema.referential_constraints with one row per foreign key. */
 static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
         if (o->letter != 'f') {
             continue;
         }
         const struct kl_key_rules *rules = &o->reference->key->rules;
-        const struct kl__pg_object *unique = o->partner->partner; /* NULL: a unique index alone */
+        /* NULL if the key references a unique index that has no constraint */
+        const struct kl__pg_object *unique = o->partner->partner;
         constraint_row(r, o);
         if (unique != NULL) {
             SET(r, COL(unique_constraint_catalog, r->c->database), COL(unique_constraint_schema, unique->schema->name),
@@ -245,8 +254,9 @@ static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- privileges, character sets ---- */
+/* ---- privileges and character sets ---- */
 
+/* Fills table_privileges and role_table_grants with the privileges that the caller has on each table. */
 static enum kl_rc fill_privileges(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const names[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE"};
     const struct kl_session *s = r->c->session;

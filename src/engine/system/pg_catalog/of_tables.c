@@ -1,4 +1,4 @@
-/* The relations of pg_catalog that describe schemas, tables and their parts. */
+/* Fills the pg_catalog relations that describe schemas, tables and the objects that belong to tables. */
 #include "engine/system/pg_catalog/internal.h"
 
 #define PAGE_BYTES 8192
@@ -14,7 +14,8 @@ static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
 
 static bool has_index(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM && t->n_pk + t->n_indexes > 0; }
 
-/* PostgreSQL enforces foreign keys by triggers, and psql looks for keys only where there are some. */
+/* Returns true if the table is on either side of a foreign key. PostgreSQL enforces foreign keys with triggers, so psql
+ * queries the foreign keys only of tables that report triggers. */
 static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children > 0; }
 
 static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
@@ -33,6 +34,7 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
     return KL_OK;
 }
 
+/* Fills pg_class with one row per table, view, index and sequence. */
 static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         ROW(r, COL(oid, o->oid), COL(relname, o->name), COL(relnamespace, o->schema->oid), COL(relowner, KL__OID_OWNER),
@@ -44,12 +46,14 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
         } else if (o->letter == 'i') {
             SET(r, COL(relam, kl__pg_method_of(o)), COL(relnatts, o->n_cols));
         } else {
-            SET(r, COL(relnatts, 3)); /* of a sequence, which cannot be selected from here */
+            /* a PostgreSQL sequence has three columns, although they cannot be selected here */
+            SET(r, COL(relnatts, 3));
         }
     }
     return KL_OK;
 }
 
+/* Appends the row of pg_attribute for one column of a table, view or index. */
 static void attribute_row(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_column *col, int64_t attnum) {
     struct kl__pg_column_type t = kl__pg_type_of(r->c, col);
@@ -117,6 +121,7 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- indexes and constraints ---- */
 
+/* Appends the row of pg_index for one index. */
 static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     int64_t collations[KL_INDEX_COLS_MAX], classes[KL_INDEX_COLS_MAX], options[KL_INDEX_COLS_MAX] = {0};
     for (size_t i = 0; i < o->n_cols; i++) {
@@ -181,7 +186,7 @@ static struct kl_val condition_of(struct kl__pg_rows *r, const char *sql) {
     return kl__pg_take_text(r);
 }
 
-/* As an array of OIDs or of names; PUBLIC is 0. */
+/* Returns a policy's roles as a JSON array of names if `names` is set, or otherwise of OIDs. The OID of PUBLIC is 0. */
 static struct kl_val roles_of(struct kl__pg_rows *r, const struct kl_policy *p, bool names) {
     if (p->roles == KL_POLICY_TO_PUBLIC) {
         return kl__pg_string(names ? "[\"public\"]" : "[0]");
@@ -260,7 +265,7 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- lists by name ---- */
+/* ---- the views pg_tables, pg_views and pg_indexes, and statistics ---- */
 
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
@@ -294,7 +299,8 @@ static enum kl_rc fill_indexes(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Of PostgreSQL's figures we have the number of rows; the others are NULL. */
+/* Fills the pg_stat_* and pg_statio_* views of tables. The only available statistic is the number of rows, and the
+ * others are NULL. */
 static enum kl_rc fill_table_figures(struct kl__pg_rows *r, struct kl_err *err) {
     bool counts = kl_table_col(r->relation, KL_S("n_live_tup")) >= 0 && kl__pg_is_read(r, "n_live_tup");
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {

@@ -1,10 +1,11 @@
-/* The relations of pg_catalog that describe types, and what else is built in. */
+/* Fills the pg_catalog relations that describe types and other built-in objects, such as functions, access methods and
+ * collations. */
 #include "engine/system/pg_catalog/internal.h"
 
 #include <stdio.h>
 
 #define OID_FIRST_OPCLASS 10000
-#define OID_INTERNAL 12 /* the language */
+#define OID_INTERNAL 12 /* OID of the language "internal" */
 
 static bool is_builtin(const struct kl__pg_object *type) { return !kl__pg_is_made(type) && type->element == NULL; }
 
@@ -15,7 +16,8 @@ static char category_of(const struct kl__pg_object *type) {
                                  : 'C';
 }
 
-/* How PostgreSQL would store a value. It says nothing of how we do; tools show it, and compare it with the type's. */
+/* These attributes describe how PostgreSQL would store a value, and are unrelated to KalamDB's storage. Tools display
+ * them, and compare a column's attributes with those of its type. */
 struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
     if (type->element != NULL) {
         struct kl__pg_storage element = kl__pg_storage_of(type->element);
@@ -39,6 +41,7 @@ struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
     return s;
 }
 
+/* Returns the OID of a type's input function, or 0. The output, receive and send functions have the next three OIDs. */
 static uint32_t codec_of(const struct kl__pg_catalog *c, const struct kl__pg_object *type) {
     const char *prefix = type->element         ? "array"
                          : is_builtin(type)    ? type->name
@@ -53,12 +56,14 @@ static uint32_t codec_of(const struct kl__pg_catalog *c, const struct kl__pg_obj
     return kl__pg_oid(in);
 }
 
+/* Returns true if PostgreSQL marks this type as the preferred one of its category. */
 static bool is_preferred(const struct kl__pg_object *type) {
     static const uint8_t preferred[] = {
         KL_PG_BOOL, KL_PG_TEXT, KL_PG_OID, KL_PG_FLOAT8, KL_PG_INET, KL_PG_TIMESTAMPTZ, KL_PG_INTERVAL};
     return is_builtin(type) && memchr(preferred, type->builtin, sizeof(preferred)) != NULL;
 }
 
+/* Returns a type's typelem: the OID of its element type, or 0 if it has none. */
 static uint32_t element_of(const struct kl__pg_object *type) {
     uint8_t id = is_builtin(type) ? type->builtin : 0;
     uint8_t element = id == KL_PG_INT2VECTOR  ? KL_PG_INT2

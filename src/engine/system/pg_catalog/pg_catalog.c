@@ -1,4 +1,5 @@
-/* The ways in: which function fills a relation, and which one answers a call. */
+/* The entry points of pg_catalog/, which dispatch a scan to the function that fills the relation, and a call to the
+ * function that implements it. */
 #include "engine/system/pg_catalog/internal.h"
 
 #include <stdlib.h>

@@ -1,5 +1,6 @@
-/* PostgreSQL's catalog as one statement sees it: rows of its relations and answers of its functions, from one snapshot
- * and for one session. In the query pool. README.md has the design. */
+/* Emulates PostgreSQL's system catalog for one statement. It produces the rows of the catalog relations and the results
+ * of the catalog functions, from one catalog snapshot and for one session. Runs in the query pool. See README.md for
+ * the design. */
 #ifndef KL_ENGINE_SYSTEM_PG_CATALOG_H
 #define KL_ENGINE_SYSTEM_PG_CATALOG_H
 
@@ -7,18 +8,24 @@
 #include "engine/system/system.h"
 
 struct kl__pg_catalog;
-/* Holds the snapshot; lists nothing before it is asked. charge: pays for its memory, or NULL. */
+/* Creates the catalog view for a statement and acquires a catalog snapshot. Objects are listed only on first use. Its
+ * memory is counted against `charge`, which may be NULL. */
 struct kl__pg_catalog *kl__pg_catalog_new(
     const struct kl__system_reader *by, const struct kl_until *until, struct kl_charge *charge);
-void kl__pg_catalog_free(struct kl__pg_catalog *c); /* after its sources are closed; accepts NULL */
+/* Frees the catalog view. All of its sources must be closed first. Accepts NULL. */
+void kl__pg_catalog_free(struct kl__pg_catalog *c);
 
-/* The rows of a table for which kl_table_is_pg_relation holds. */
+/* Sets *ret to a source with the columns `slots` of all rows of `t`, which must satisfy kl_table_is_pg_relation. The
+ * caller closes the source. Returns KL_E_TOO_LARGE if the rows exceed the query's memory limit. */
 enum kl_rc kl__pg_catalog_scan(struct kl__pg_catalog *c, const struct kl_table *t, const int16_t *slots, size_t n_slots,
     struct kl_source **ret, struct kl_err *err);
-/* args[0]: the place of a CALL in sql/func/pg_functions.def. The other arguments and the result are texts. */
+/* Evaluates a catalog function. args[0] is the index of its CALL entry in sql/func/pg_functions.def. The other
+ * arguments and the result are TEXT, and the result is allocated from `arena`. Leaves *ret unchanged if the result is
+ * NULL. */
 enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *args, size_t n, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
-/* A sink that hands rows on to `to`, with names in place of the OIDs of a regclass and its like. One at a time. */
+/* Returns a sink that forwards rows to `to`, replacing the OIDs in columns of regclass and similar types with names.
+ * The sink belongs to `c`, and only one can be in use at a time. */
 struct kl_sink *kl__pg_catalog_result(struct kl__pg_catalog *c, struct kl_sink *to);
 
 #endif

@@ -1,13 +1,14 @@
-/* has_table_privilege and its like: ([role,] object, 'privilege, privilege') is true when any of them is held. Only
- * roles that the caller sees can be asked about. */
+/* Implements has_table_privilege() and the related functions. A call with ([role,] object, 'privilege, privilege')
+ * returns true if any of the listed privileges is held. The role must be one that the caller can see. */
 #include "engine/system/pg_catalog/internal.h"
 
 struct privilege {
-    const char *name; /* NULL ends a list */
+    const char *name; /* name of the privilege; NULL terminates a list */
     bool held;
 };
 
-/* n: the number of arguments without a role. */
+/* Sets *ret to a session for the role in the first argument, or to the caller's session if the call names no role. n is
+ * the number of arguments of the form without a role. */
 static enum kl_rc role_asked(struct kl__pg_call *f, size_t n, struct kl_session *ret) {
     const struct kl__pg_object *role = NULL;
     *ret = *f->c->session;
@@ -20,7 +21,8 @@ static enum kl_rc role_asked(struct kl__pg_call *f, size_t n, struct kl_session 
     return KL_OK;
 }
 
-/* There is no GRANT, so nothing is held WITH GRANT OPTION. */
+/* Sets the result to true if any privilege in the last argument is held according to `known`. KalamDB has no GRANT, so
+ * no privilege is held WITH GRANT OPTION. */
 static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known) {
     struct kl_slice rest = kl_val_slice(&f->args[f->n - 1]);
     bool held = false;
@@ -61,7 +63,7 @@ static enum kl_rc on_table(struct kl__pg_call *f, size_t n) {
 
 enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return on_table(f, 2); }
 
-/* Columns have the privileges of their table. */
+/* Implements has_column_privilege(). Columns have the privileges of their table. */
 enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return on_table(f, 3); }
 
 enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {

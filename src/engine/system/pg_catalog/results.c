@@ -1,9 +1,11 @@
-/* A regclass and its like is an OID inside a query, and a name in its result. This sink makes the one of the other. */
+/* A value of regclass or a similar type is an OID during query execution, but a name in the result. This sink converts
+ * those OIDs to names. */
 #include "base/json.h"
 #include "engine/system/pg_catalog/internal.h"
 
 #include <stdlib.h>
 
+/* Returns the kind of object that a reg* type, or an array of one, refers to. Returns -1 for any other type. */
 static int kind_named_by(struct kl_type t) {
     switch (t.id == KL_T_BIGINT || kl_pg_is_array(t) ? t.pg & ~KL_PG_ARRAY : KL_PG_DEFAULT) {
     case KL_PG_REGCLASS:
@@ -21,6 +23,7 @@ static int kind_named_by(struct kl_type t) {
     }
 }
 
+/* Records the column types, and forwards the header with scalar reg* columns changed to TEXT. */
 static enum kl_rc begin_result(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__pg_catalog *c = KL_CONTAINER_OF(s, struct kl__pg_catalog, result.sink);
     struct kl_sink_col *shown = KL_ARENA_ARRAY(&c->arena, struct kl_sink_col, n + 1);
@@ -40,6 +43,7 @@ static enum kl_rc begin_result(struct kl_sink *s, const struct kl_sink_col *cols
     return c->result.to->begin(c->result.to, shown, n, err);
 }
 
+/* Converts a JSON array of OIDs to a JSON array of names. Elements that are not numbers are copied unchanged. */
 static enum kl_rc write_names(
     struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice json, struct kl_buf *out, struct kl_err *err) {
     struct kl_json_walk walk;
@@ -63,6 +67,7 @@ static enum kl_rc write_names(
     return rc;
 }
 
+/* Replaces the OID or array of OIDs in *v with names. The new value is valid until the next row. */
 static enum kl_rc name_value(struct kl__pg_catalog *c, struct kl_type type, struct kl_val *v, struct kl_err *err) {
     enum kl__pg_kind kind = (enum kl__pg_kind)kind_named_by(type);
     bool array = kl_pg_is_array(type);

@@ -1,5 +1,5 @@
-/* Rows of one relation: written column by column under the columns' names, then read as a source. Only the columns
- * that the statement reads take memory. */
+/* Builds the rows of one relation, with values assigned by column name, and then returns them as a source. Only the
+ * columns that the statement reads are stored. */
 #include "engine/system/pg_catalog/internal.h"
 
 #include <stdlib.h>
@@ -74,7 +74,8 @@ void kl__pg_new_row(struct kl__pg_rows *r) {
     r->column = 0;
 }
 
-/* Names mostly come in the order of the columns. */
+/* Returns the index of the named column, which must exist. The search starts at the previous match, because columns are
+ * usually set in order. */
 static size_t find_column(struct kl__pg_rows *r, const char *name) {
     for (size_t tried = 0; strcmp(r->relation->cols[r->column].name, name) != 0; tried++) {
         KL_ASSERT(tried < r->relation->n_cols);
