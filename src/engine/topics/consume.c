@@ -1,4 +1,4 @@
-/* See topics.h. */
+/* Consuming, acknowledging and publishing messages. See topics.h. */
 #include "auth/agent.h"
 #include "engine/shard/relay.h"
 #include "engine/shard/standing_ops.h"
@@ -7,9 +7,9 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-#define TAKES_MAX 100 /* in a row that brought nothing but messages of erased users, or dead letters */
+#define TAKES_MAX 100 /* limit on consecutive fetches that return only skipped messages or dead letters */
 
-/* The same at every server of a cluster, which kl_slice_hash is not. */
+/* Uses XXH3 because, unlike kl_slice_hash, it gives the same result on every node of a cluster. */
 uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s) {
     return XXH3_64bits_withSeed(name.ptr, name.len, XXH3_64bits(s->actor.ptr, s->actor.len)) | 1;
 }
@@ -49,7 +49,8 @@ enum kl_rc kl__topic_may_use(
     return rc;
 }
 
-/* A user's name has no '/', so a group belongs to one account. */
+/* Returns true if the group is named after the user, optionally followed by '/' and a suffix. User names contain no
+ * '/', so a group belongs to only one account. */
 static bool is_own_group(struct kl_slice group, struct kl_slice user) {
     return kl_slice_starts_with(group, user) && (group.len == user.len || group.ptr[user.len] == '/');
 }
@@ -65,9 +66,10 @@ enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s
         KL_FMT(s->user), KL_FMT(*ret_acts_for), KL_FMT(s->user), KL_FMT(s->user));
 }
 
-/* ---- part of a commit ---- */
+/* ---- committing operations ---- */
 
-/* A partition that the group has not begun in has nothing to acknowledge. KL_E_NOT_FOUND: it has begun in none. */
+/* Adds the operation for each partition, skipping those in which the group has no position. Returns KL_E_NOT_FOUND if
+ * it has a position in none. */
 static enum kl_rc add_for_each_partition(struct kl__writer *w, const struct kl_topic_op *given, struct kl_err *err) {
     struct kl_topic_op op = *given;
     enum kl_rc all = KL_E_NOT_FOUND;
@@ -88,7 +90,8 @@ enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *given, 
     }
     KL_TRY(op.kind == KL_TOPIC_PUBLISH ? kl__check_room(w->engine, err) : KL_OK);
     KL_TRY(kl_topic_check(w->engine->topics, &op, err));
-    if (op.once && w->kind != KL__PRIVATE) { /* which adds it again on a writer */
+    if (op.once && w->kind != KL__PRIVATE) {
+        /* an optimistic transaction adds the operation again on the writer thread */
         KL_TRY(kl_topic_claim(w->engine->topics, &op, err));
         op.claimed = true;
     }
@@ -115,7 +118,7 @@ void kl__topic_commit_init(struct kl__topic_commit *x, struct kl_engine_loop *l,
         .engine = l->engine, .loop = l->loop, .shard = KL_SHARD_META, .apply = apply_commit, .finish = finish};
 }
 
-/* Operations as a commit of their own, which the caller waits for. */
+/* A command that commits topic operations while the caller waits. */
 struct awaited_ops {
     struct kl__awaited wait;
     const struct kl_topic_op *ops;
@@ -169,17 +172,17 @@ void kl__topics_sweep(struct kl_engine *e) {
     }
 }
 
-/* ---- what a consumer's answer needs on disk ---- */
+/* ---- consuming, and committing the resulting state ---- */
 
 struct follow_up {
     struct kl_engine *engine;
     struct kl_topic_op *ops;
     size_t n, cap;
     struct kl_arena texts;
-    /* of the answer under way */
+    /* State of the current request. */
     const struct kl_consume *c;
     struct kl_slice acts_for;
-    struct kl_topic *dead_letter; /* counted, or NULL */
+    struct kl_topic *dead_letter; /* holds a reference; NULL if there is no dead-letter topic */
     kl_visit_message *visit;
     void *ctx;
     size_t shown;
@@ -195,8 +198,9 @@ static struct kl_topic_op op_of(const struct kl_consume *c, enum kl_topic_op_kin
         .kind = kind, .topic = c->topic, .group = c->group, .consumer = c->consumer, .partition = partition};
 }
 
-/* {"topic_id", "partition_id", "offset", "group_id", "deliveries", "reason", "payload"}; a payload that is no JSON
- * becomes a text, and one that would make the message too large null. */
+/* Builds the dead-letter message: a JSON object with topic_id, partition_id, offset, group_id, deliveries, reason and
+ * payload. A payload that is not valid JSON becomes a string, and one that would make the message too large becomes
+ * null. */
 static struct kl_slice describe_failure(struct follow_up *f, const struct kl_message *m) {
     struct kl_buf b = {0};
     kl_buf_puts(&b, "{\"topic_id\":");
@@ -215,7 +219,7 @@ static struct kl_slice describe_failure(struct follow_up *f, const struct kl_mes
     } else {
         kl_json_str(&b, m->payload);
     }
-    if (b.failed || b.len >= KL_MESSAGE_MAX) { /* it stays in its topic */
+    if (b.failed || b.len >= KL_MESSAGE_MAX) { /* the payload is still available in the original topic */
         b.failed = false;
         b.len = head;
         kl_buf_puts(&b, "null");
@@ -226,7 +230,8 @@ static struct kl_slice describe_failure(struct follow_up *f, const struct kl_mes
     return copy;
 }
 
-/* A message that comes again may always fail: how often it did has to outlive the server. */
+/* Persists the delivery count of a redelivered message. The message may fail every time, so the count must survive
+ * restarts. */
 static void keep_count(struct follow_up *f, const struct kl_message *m) {
     const struct kl_topic_op *last = f->n > 0 ? &f->ops[f->n - 1] : NULL;
     bool kept = last != NULL && last->kind == KL_TOPIC_KEEP && last->partition == m->partition;
@@ -235,6 +240,8 @@ static void keep_count(struct follow_up *f, const struct kl_message *m) {
     }
 }
 
+/* Passes a message to the consumer, unless it has reached max_deliveries or belongs to a user that the consumer does
+ * not act for. Those messages are acknowledged instead, and exhausted ones are also sent to the dead-letter topic. */
 static enum kl_rc see_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct follow_up *f = ctx;
     bool hidden = m->user.len > 0 && !kl_acts_for_user(f->acts_for, m->user);
@@ -269,7 +276,7 @@ static struct kl_topic *find_dead_letter(struct kl_engine *e, const struct kl_to
     for (size_t i = 0; i < name.len; i++) {
         if (name.ptr[i] == '.' &&
             kl__topic_find(e->o.catalog, kl_slice(name.ptr, i), kl_slice_from(name, i + 1), &found, &err) != KL_OK) {
-            return NULL; /* dropped since */
+            return NULL; /* the dead-letter topic has been dropped */
         }
     }
     return found;
@@ -286,7 +293,7 @@ static enum kl_rc commit_follow_up(void *ctx, struct kl_err *err) {
     return commit_ops(f->engine, f->ops, f->n, err);
 }
 
-/* Once; ret_more: messages were taken, and none of them was for the consumer. */
+/* Fetches one batch of messages. Sets *ret_more if messages were fetched but none was passed to the consumer. */
 static enum kl_rc take_once(struct follow_up *f, struct kl_consume *c, bool *ret_more, struct kl_err *err) {
     f->n = 0;
     kl_arena_reset(&f->texts);
@@ -296,7 +303,7 @@ static enum kl_rc take_once(struct follow_up *f, struct kl_consume *c, bool *ret
     return KL_OK;
 }
 
-/* Whether it is that topic, or its dead letters end up there. */
+/* Returns true if `from` is `to`, or if its chain of dead-letter topics leads to `to`. */
 static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {
     for (size_t steps = 0; from != NULL && from->id != to->id && steps < kl_cat_n_topics(cat); steps++) {
         const char *name = from->options.dead_letter, *dot = name != NULL ? strchr(name, '.') : NULL;
@@ -376,10 +383,12 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     return rc;
 }
 
-/* ---- messages that were given up, when nobody consumes ---- */
+/* ---- exhausted messages of groups without an active consumer ---- */
 
+/* Acknowledges and dead-letters the topic's messages that have reached max_deliveries and whose last lease has
+ * expired. */
 static enum kl_rc give_up(struct kl_engine *e, struct kl_topic *t, struct kl_err *err) {
-    struct kl_topic_group groups[100]; /* others have their turn next time */
+    struct kl_topic_group groups[100]; /* any further groups are handled in the next run */
     struct kl_arena names;
     enum kl_rc rc = KL_OK;
     kl_arena_init(&names, 0);
@@ -409,8 +418,9 @@ void kl__topics_give_up(struct kl_engine *e) {
     kl_cat_release(cat);
 }
 
-/* ---- moving a group ---- */
+/* ---- moving and dropping groups ---- */
 
+/* Computes the offset in one partition that a seek moves the group to. */
 static enum kl_rc find_place(
     struct kl_engine *e, const struct kl__seek *s, uint32_t partition, uint64_t *ret, struct kl_err *err) {
     struct kl_topic_position at;
@@ -434,7 +444,7 @@ static enum kl_rc find_place(
     }
 }
 
-/* Whoever holds the message: consumer 0. */
+/* Acknowledges one message. The consumer id 0 matches any holder. */
 static enum kl_rc skip_message(struct kl_engine *e, const struct kl__seek *s, struct kl_err *err) {
     const struct kl_topic_op op = {.kind = KL_TOPIC_ACK,
         .topic = s->topic,

@@ -1,20 +1,23 @@
-/* Requests of consumers at a server that does not lead: those on a WebSocket, and those that waited while the lead
- * moved. Only the leader hands out messages, so it is asked; the waiting is done here, where the log brings them.
+/* Forwards consumer requests from a follower to the leader: those that arrive over a WebSocket, and those that were
+ * waiting when leadership changed. Only the leader delivers messages. Waiting happens on the follower, which learns of
+ * new messages through the log.
  *
- *     question   what u8 (RELEASE: the consumer has ended) | session | s topic | s group | s consumer | s value |
- *                partition i32 | start u8 | upto u8 | offset, limit, max_held, max_bytes, delay_ms: varints | places
- *     answer     any number of: 1 | message
- *                0 | full u8 | ns until it is worth to look again, ret_partition, ret_offset, count, lease_s: varints |
- *                places
+ *     request      action u8 (RELEASE: the consumer has disconnected) | session | s topic | s group | s consumer |
+ *                  s value | partition i32 | start u8 | upto u8 |
+ *                  offset, limit, max_held, max_bytes, delay_ms: varints | deliveries
+ *     response     any number of: 1 | message
+ *                  0 | full u8 | ns until the next retry, ret_partition, ret_offset, count, lease_s: varints |
+ *                  deliveries
  *
- *     places     n varint | n times: partition varint | offset varint
- *     message    partition, deliveries, offset, time: varints | s op | s user | has key u8 | s key |
- *                s payload | s types */
+ *     deliveries   n varint | n times: partition varint | offset varint
+ *     message      partition, delivery count, offset, time: varints | s op | s user | has key u8 | s key |
+ *                  s payload | s types */
 #include "engine/topics/remote.h"
 #include "engine/topics/topics.h"
 
 #define RELEASE 255
-#define LOOK_AGAIN_NS 2000000000 /* at the latest: a wake-up may get lost with a leader */
+/* maximum time between retries, because a wakeup can be lost when the leader changes */
+#define LOOK_AGAIN_NS 2000000000
 
 static void put_places(struct kl_buf *b, const struct kl_delivery *places, size_t n) {
     kl_buf_varint(b, n);
@@ -34,8 +37,10 @@ static size_t read_places(struct kl_reader *r, struct kl_delivery *places, size_
     return r->failed ? 0 : n;
 }
 
-/* ---- at the leader ---- */
+/* ---- on the leader ---- */
 
+/* Decodes a forwarded request into *x and *session, and returns its action byte. The reader fails if the request is
+ * invalid. */
 static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, struct kl_session *session) {
     uint8_t what = kl_read_u8(r);
     x->what = (enum kl_topic_what)what;
@@ -87,6 +92,7 @@ static void put_outcome(struct kl_buf *b, const struct kl_topic_request *x, cons
     put_places(b, x->held, x->what == KL_TOPIC_DO_RENEW ? x->count : 0);
 }
 
+/* Runs a consumer request that another node has forwarded, and encodes the response. */
 static enum kl_rc answer_consumer(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -113,8 +119,9 @@ static enum kl_rc answer_consumer(
 
 const struct kl_peer_source kl__consumer_questions = {.kind = "consumer", .answer = answer_consumer};
 
-/* ---- at the others ---- */
+/* ---- on a follower ---- */
 
+/* Encodes a request for the leader. */
 static void put_request(struct kl_buf *b, uint8_t what, const struct kl_topic_request *x) {
     const uint64_t numbers[] = {x->offset, x->limit, x->max_held, x->max_bytes, (uint64_t)x->delay_ms};
     kl_buf_u8(b, what);
@@ -132,6 +139,7 @@ static void put_request(struct kl_buf *b, uint8_t what, const struct kl_topic_re
     put_places(b, x->held, x->n_held);
 }
 
+/* Decodes one message of a response and passes it to x->visit. */
 static enum kl_rc show_message(struct kl_reader *r, struct kl_topic_request *x) {
     char op[16];
     struct kl_buf name = kl_buf_on(op, sizeof(op));
@@ -153,6 +161,7 @@ static enum kl_rc show_message(struct kl_reader *r, struct kl_topic_request *x) 
     return x->visit(x->ctx, &m, &x->err);
 }
 
+/* Decodes the leader's response, visiting its messages and filling in the outputs of x and *ret. */
 static enum kl_rc read_answer(struct kl_slice answer, struct kl_topic_request *x, struct kl__topic_wait *ret) {
     struct kl_reader r;
     kl_reader_init(&r, answer);
@@ -185,6 +194,7 @@ enum kl_rc kl__topic_run_there(struct kl_engine *e, struct kl_topic_request *x, 
 void kl__topic_release_there(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_buf text = {0};
     put_request(&text, RELEASE, x);
-    kl__note_leader(e, &kl__consumer_questions, kl_buf_view(&text), NULL); /* else its leases end by themselves */
+    /* if this fails, the leases expire on their own */
+    kl__note_leader(e, &kl__consumer_questions, kl_buf_view(&text), NULL);
     kl_buf_deinit(&text);
 }

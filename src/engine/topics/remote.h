@@ -1,4 +1,4 @@
-/* Requests of consumers that are carried out at the leader of the cluster, wherever they have come in. */
+/* Runs consumer requests on the cluster's leader, regardless of which node received them. */
 #ifndef KL_ENGINE_TOPICS_REMOTE_H
 #define KL_ENGINE_TOPICS_REMOTE_H
 
@@ -7,16 +7,19 @@
 
 extern const struct kl_peer_source kl__consumer_questions;
 
-/* What a CONSUME that has found nothing waits for: as in struct kl_consume. */
+/* Describes what a CONSUME that found no messages should wait for. See struct kl_consume for the fields. */
 struct kl__topic_wait {
     bool full;
     int64_t look_again_ns;
 };
-/* Any request but PUBLISH, once: neither waits for messages, nor calls `done`. Errors are in x->err. Both block. */
+/* Runs a request other than PUBLISH once on this node, without waiting for messages or calling `done`. Blocks. Errors
+ * are stored in x->err. */
 enum kl_rc kl__topic_run_here(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
+/* Forwards a request to the leader, which runs it with kl__topic_run_here. Blocks. Errors are stored in x->err. */
 enum kl_rc kl__topic_run_there(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
-/* As kl_engine_topic_release. Any thread. */
+/* Releases all messages that the request's consumer holds on this node. Any thread. */
 void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *x);
+/* Requests in the background that the leader release all messages that the request's consumer holds. Any thread. */
 void kl__topic_release_there(struct kl_engine *e, const struct kl_topic_request *x);
 
 #endif

@@ -1,11 +1,11 @@
-/* See topic_request.h.
+/* Topic requests from HTTP and WebSocket clients. See topic_request.h.
  *
- * CONSUME that finds nothing waits: a commit with messages wakes it, or a lease that ends.
+ * A CONSUME that finds no messages waits until a commit adds some or a lease expires. It alternates between two states:
  *
- *     TAKING   in the query pool; the waiter is registered first, so that no commit is missed
- *     ASLEEP   until the waiter's task or the timer, both on the loop
+ *     TAKING   fetching in the query pool; the waiter is registered first, so that no commit is missed
+ *     ASLEEP   waiting for the waiter's task or the timer, both of which run on the event loop
  *
- * In a cluster whatever concerns a group is done at the leader: remote.c. */
+ * In a cluster, every request that involves a group runs on the leader (remote.c). */
 #include "engine/topics/remote.h"
 #include "engine/topics/topic_request.h"
 #include "engine/topics/topics.h"
@@ -16,22 +16,22 @@ struct topic_run {
     struct kl_task task;
     struct kl_topic_request *x;
     struct kl_engine *e;
-    struct kl_engine_loop *l; /* NULL: for another server */
-    struct kl_topic *topic;   /* counted */
+    struct kl_engine_loop *l; /* NULL if the request was forwarded by another node */
+    struct kl_topic *topic;   /* holds a reference */
     struct kl__topic_commit commit;
     struct kl_topic_op op, told;
-    /* waiting */
+    /* State for waiting. */
     struct kl_topic_waiter waiter;
     struct kl_task woken;
     _Atomic bool woken_posted;
-    bool asleep, missed;        /* loop; missed: woken before it was asleep */
-    struct kl__topic_wait wait; /* full: for credit, and no commit wakes it */
+    bool asleep, missed; /* event loop only; missed is set if a wakeup arrived while the request was not asleep */
+    struct kl__topic_wait wait; /* if wait.full is set, the request waits for credit and commits do not wake it */
     int64_t deadline_ns;
-    struct kl_delayed timer; /* loop */
-    int64_t timer_ns;        /* when it is due; 0: it does not run */
+    struct kl_delayed timer; /* event loop only */
+    int64_t timer_ns;        /* time at which the timer is due, or 0 if it is not running */
 };
 
-/* ---- the end ---- */
+/* ---- completion ---- */
 
 static void finish(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
@@ -46,7 +46,8 @@ static void finish(struct topic_run *r) {
 
 static void finish_on_loop(struct kl_task *t) { finish(KL_CONTAINER_OF(t, struct topic_run, task)); }
 
-/* `done` comes in a turn of its own. The waiter's task may still be on its way to the loop, but it was posted first. */
+/* Posts the completion to the event loop, so that `done` runs as a separate task. A pending wakeup task was posted
+ * earlier, so it runs first. */
 static void post_end(struct topic_run *r) {
     r->task.run = finish_on_loop;
     kl_loop_post(r->l->loop, &r->task);
@@ -71,7 +72,7 @@ static void take(struct topic_run *r) {
     }
 }
 
-/* Looks again, at once or as soon as it has looked. */
+/* Fetches messages again: immediately if the request is asleep, and otherwise after the current fetch. */
 static void look_again(struct topic_run *r) {
     if (r->asleep) {
         take(r);
@@ -100,7 +101,7 @@ static void on_woken(struct kl_task *t) {
     look_again(r);
 }
 
-/* On a writer. */
+/* Posts a wakeup to the request's event loop. Called on a writer thread. */
 static void wake(struct kl_topic_waiter *w) {
     struct topic_run *r = KL_CONTAINER_OF(w, struct topic_run, waiter);
     if (!atomic_exchange(&r->woken_posted, true)) {
@@ -115,6 +116,7 @@ static void on_timer(struct kl_task *t) {
     look_again(r);
 }
 
+/* Puts the request to sleep and sets its timer, or fetches again if a wakeup was missed. Runs on the event loop. */
 static void sleep_on_loop(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
     if (r->missed) {
@@ -122,7 +124,7 @@ static void sleep_on_loop(struct kl_task *t) {
         return;
     }
     r->asleep = r->x->waited = true;
-    /* A timer that is due earlier stays: it looks again for nothing, once. */
+    /* Keep a timer that is due earlier. It costs at most one unnecessary fetch. */
     int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.look_again_ns);
     if (r->timer_ns != 0 && r->timer_ns <= due_ns) {
         return;
@@ -136,7 +138,8 @@ static void sleep_on_loop(struct kl_task *t) {
     kl_loop_post_later(r->l->loop, &r->timer, (KL_MAX(due_ns, now) - now) / 1000000 + 1);
 }
 
-/* Takes up the newest definition: the topic may have been altered, or dropped (false), while the consumer waited. */
+/* Updates r->topic to the latest definition, because the topic may have been altered while the consumer waited. Returns
+ * false if it was dropped. */
 static bool refresh_topic(struct topic_run *r) {
     struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
     struct kl_topic *newest = kl_cat_topic_by_id(cat, r->topic->id);
@@ -149,7 +152,7 @@ static bool refresh_topic(struct topic_run *r) {
     return newest != NULL;
 }
 
-/* The role may have been taken from whoever waits. */
+/* Checks the user's current role, which may have been revoked while the request waited. */
 static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user now;
     enum kl_rc rc = kl_user_get(r->e->o.store, r->x->session->user, arena, &now, err);
@@ -162,13 +165,14 @@ static enum kl_rc check_topic(const struct topic_run *r) {
     return kl__topic_may_use(r->e, r->x->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->x->err);
 }
 
+/* Checks the permissions again and fetches messages once. Stores the results in the request and in r->wait. */
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     struct kl_topic_request *x = r->x;
     struct kl_slice acts_for;
     KL_TRY(check_role(r, arena, &x->err));
     KL_TRY(check_topic(r));
     KL_TRY(kl__topic_may_consume(r->e, x->session, x->group, arena, &acts_for, &x->err));
-    if (is_cancelled(x)) { /* who has gone must not hold messages */
+    if (is_cancelled(x)) { /* a disconnected client must not acquire leases */
         return kl_fail(&x->err, KL_E_CANCELLED, "the client has gone");
     }
     if (!refresh_topic(r)) {
@@ -187,7 +191,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;
-    if (x->group.len == 0) { /* it goes on from there when it is woken */
+    if (x->group.len == 0) { /* without a group, continue from this offset after a wakeup */
         x->start = KL_START_OFFSET;
         x->offset = c.next_offset;
     }
@@ -196,6 +200,8 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     return KL_OK;
 }
 
+/* Fetches messages on a pool thread, locally or from the leader. Then either completes the request or puts it to
+ * sleep. */
 static void take_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
     struct kl_topics *topics = r->e->topics;
@@ -219,9 +225,10 @@ static void take_in_pool(struct kl_task *t) {
     kl_loop_post(r->l->loop, &r->task);
 }
 
-/* ---- ACK, PUBLISH: part of a commit; NACK ---- */
+/* ---- ACK, NACK, RENEW and PUBLISH ---- */
 
-/* Of all partitions: in the one where the group has come furthest. */
+/* Returns the group's last acknowledged offset in the request's outputs. For an operation on all partitions, it uses
+ * the partition with the highest offset. */
 static enum kl_rc find_acknowledged(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
     bool all = r->op.partition == KL_TOPIC_ALL_PARTITIONS;
@@ -253,12 +260,13 @@ static enum kl_rc ask_leader(struct topic_run *r) {
     return kl_pool_post(r->e->asking->topics, &r->task);
 }
 
+/* Completes an ACK or PUBLISH after its commit. Forwards an ACK to the new leader if this node has lost leadership. */
 static void on_commit(struct kl_task *t) {
     struct kl__cmd *cmd = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct topic_run *r = KL_CONTAINER_OF(cmd, struct topic_run, commit.cmd);
     struct kl_topic_request *x = r->x;
     if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) && ask_leader(r) == KL_OK) {
-        return; /* to acknowledge twice does no harm */
+        return; /* safe even if the commit succeeded, because ACK is idempotent */
     }
     x->rc = cmd->rc;
     if (x->rc != KL_OK) {
@@ -272,7 +280,7 @@ static void on_commit(struct kl_task *t) {
     finish(r);
 }
 
-/* RENEW, NACK, and ACK for another server. Blocks. */
+/* Runs a RENEW, a NACK, or an ACK that another node has forwarded. Blocks. */
 static enum kl_rc run_op(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
     if (x->what == KL_TOPIC_DO_RENEW) {
@@ -330,7 +338,7 @@ static enum kl_rc start_op(struct topic_run *r) {
     return kl__cmd_post(&r->commit.cmd);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a request ---- */
 
 static enum kl_rc find_by_name(struct kl_engine *e, struct kl_slice name, struct kl_topic **ret, struct kl_err *err) {
     const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
@@ -364,7 +372,7 @@ void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
     r->l = l;
     kl_err_clear(&x->err);
     enum kl_rc rc = start_run(r, x);
-    if (rc != KL_OK) { /* else another thread may have it */
+    if (rc != KL_OK) { /* on success, another thread may already own the request */
         x->rc = rc;
         post_end(r);
     }
@@ -374,7 +382,8 @@ void kl_engine_topic_return(
     struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *places, size_t n) {
     struct kl_topic *t;
     struct kl_err err;
-    if (find_by_name(l->engine, x->topic, &t, &err) == KL_OK) { /* else everything is gone */
+    if (find_by_name(l->engine, x->topic, &t, &err) == KL_OK) {
+        /* if the topic was dropped, there is nothing to release */
         kl_topic_return(l->engine->topics, t, x->group, kl__consumer_id(x->consumer, x->session), places, n);
         kl_topic_unref(t);
     }
@@ -384,12 +393,13 @@ void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_req
     (l->engine->follows ? kl__topic_release_there : kl__topic_release_here)(l->engine, x);
 }
 
-/* ---- for another server ---- */
+/* ---- requests forwarded by another node ---- */
 
 void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_topic *t;
     struct kl_err err;
-    if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) { /* else nothing is held */
+    if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) {
+        /* otherwise no messages can be held */
         kl_topic_release(e->topics, t, x->group, kl__consumer_id(x->consumer, x->session));
         kl_topic_unref(t);
     }
@@ -397,7 +407,8 @@ void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *
 
 static enum kl_rc nothing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
 
-/* The other server may have been woken by a commit that this one is still storing. */
+/* Fetches messages for a forwarded request. If there are none, waits for the current commit and tries again, because
+ * the follower may have been woken by a commit that this node is still storing. */
 static enum kl_rc take_for_other(struct topic_run *r) {
     struct kl__awaited commit;
     struct kl_arena arena;

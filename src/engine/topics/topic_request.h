@@ -1,14 +1,14 @@
-/* Consuming, acknowledging and publishing without a statement, for HTTP and WebSocket. */
+/* Consuming, acknowledging and publishing messages without SQL, for HTTP and WebSocket clients. */
 #ifndef KL_ENGINE_TOPICS_TOPIC_REQUEST_H
 #define KL_ENGINE_TOPICS_TOPIC_REQUEST_H
 
 #include "engine/shard/shard.h"
 #include "topic/topic.h"
 
-#define KL_CONSUME_WAIT_MS 20000 /* longest wait for messages: clients give up after 30 s */
+#define KL_CONSUME_WAIT_MS 20000 /* longest wait for messages; clients time out after 30 s */
 
 struct kl_topic_request {
-    /* in */
+    /* Input. */
     enum kl_topic_what {
         KL_TOPIC_DO_CONSUME,
         KL_TOPIC_DO_ACK,
@@ -17,44 +17,50 @@ struct kl_topic_request {
         KL_TOPIC_DO_PUBLISH
     } what;
     const struct kl_session *session;
-    struct kl_slice topic;           /* "ns.name" */
-    struct kl_slice group, consumer; /* consumer may be empty: the account is */
-    int partition;                   /* CONSUME: -1 is any; ACK, up to an offset: -1 is all */
-    enum kl_topic_start start;       /* CONSUME */
-    uint64_t offset;                 /* CONSUME: KL_START_OFFSET; ACK, NACK */
-    bool upto;                       /* ACK: all before it too */
-    size_t limit;                    /* CONSUME */
-    size_t max_held, max_bytes;      /* CONSUME: as in struct kl_consume */
-    int64_t wait_ms;                 /* CONSUME: for the first message; 0: not at all */
-    int64_t delay_ms;                /* NACK */
-    struct kl_slice key, value;      /* PUBLISH; key.ptr NULL: it has none. NACK: value says why */
-    struct kl_delivery *held;        /* RENEW: what the consumer works on; then those that it has lost */
+    struct kl_slice topic;           /* qualified name, as in "ns.name" */
+    struct kl_slice group, consumer; /* if consumer is empty, the account itself is the consumer */
+    int partition;                   /* -1 means any partition for CONSUME, and all partitions for ACK with `upto` */
+    enum kl_topic_start start;       /* CONSUME: start position for a new group, or when reading without a group */
+    uint64_t offset;                 /* CONSUME: start offset for KL_START_OFFSET; ACK, NACK: offset of the message */
+    bool upto;                       /* ACK: also acknowledge all earlier messages */
+    size_t limit;                    /* CONSUME: maximum number of messages */
+    size_t max_held, max_bytes;      /* CONSUME: limits as in struct kl_consume */
+    int64_t wait_ms;                 /* CONSUME: how long to wait for the first message; 0 means no wait */
+    int64_t delay_ms;                /* NACK: delay before the message is delivered again */
+    /* PUBLISH: the message, with key.ptr NULL if it has no key; NACK: value is the reason */
+    struct kl_slice key, value;
+    struct kl_delivery *held; /* RENEW: the messages to renew; on return, it starts with those whose lease was lost */
     size_t n_held;
-    const _Atomic bool *cancelled;            /* set when the client has gone */
-    kl_visit_message *visit;                  /* CONSUME: on a thread of the query pool, before `done` */
-    void (*done)(struct kl_topic_request *x); /* on the loop, exactly once, after the call */
+    const _Atomic bool *cancelled; /* set when the client has disconnected */
+    kl_visit_message *visit;       /* CONSUME: called for each message on a pool thread, before `done` */
+    /* Called exactly once on the event loop, after kl_engine_topic has returned. */
+    void (*done)(struct kl_topic_request *x);
     void *ctx;
-    /* out */
+    /* Output. */
     enum kl_rc rc;
     struct kl_err err;
-    uint32_t ret_partition; /* that ret_offset is about */
-    uint64_t ret_offset;    /* CONSUME: behind the last message; ACK, NACK: the last that is acknowledged; PUBLISH */
-    size_t count;           /* CONSUME: messages; RENEW: those that are lost */
-    uint32_t lease_s;       /* RENEW: how long messages are held */
-    bool waited;            /* CONSUME: there were none at first */
-    /* the engine's own */
+    uint32_t ret_partition; /* partition that ret_offset refers to */
+    /* CONSUME: offset after the last message. ACK, NACK: last acknowledged offset. PUBLISH: offset of the new
+     * message. */
+    uint64_t ret_offset;
+    size_t count;     /* CONSUME: number of messages; RENEW: number of lost leases */
+    uint32_t lease_s; /* RENEW: duration of a lease */
+    bool waited;      /* CONSUME: the request had to wait for messages */
+    /* Private to the engine. */
     void *run;
 };
+/* Starts a request. Call on the event loop. *x and its inputs must remain valid until x->done is called. */
 void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x);
-/* A request that waits looks at once whether it was cancelled. On the loop, before `done`. */
+/* Wakes a waiting request, so that it notices its cancellation immediately. Call on the event loop, before `done`. */
 void kl_engine_topic_cancelled(struct kl_topic_request *x);
-/* Gives back all that the consumer of such a request holds, when none of its requests is open. On the loop. */
+/* Releases all messages that the request's consumer holds. Call on the event loop, when the consumer has no open
+ * request. */
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x);
-/* The same for single messages that did not reach it. On the loop, after `done`. */
+/* Releases individual messages that could not be delivered to the consumer. Call on the event loop, after `done`. */
 void kl_engine_topic_return(
     struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *places, size_t n);
-/* A request that waits since its consumer holds max_held messages looks again: some were acknowledged or given back.
- * On the loop. */
+/* Wakes a request that is waiting because its consumer holds max_held messages. Call on the event loop, after some of
+ * them were acknowledged or released. */
 void kl_engine_topic_credit(struct kl_topic_request *x);
 
 #endif
