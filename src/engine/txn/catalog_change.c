@@ -1,11 +1,13 @@
-/* What a change of the catalog means for everybody, whoever makes it: a statement alone (ddl/change.c), or a
- * transaction with its rows (commit.c). What it has done is the difference between two snapshots. */
+/* Applies the server-wide effects of a catalog change, whether it comes from a single statement (ddl/change.c) or from
+ * a transaction that also commits rows (commit.c). The change is computed as the difference between two catalog
+ * snapshots. */
 #include "engine/archive/archive.h"
 #include "engine/history/history.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/txn.h"
 
-/* Each table and index that is gone, and has left rows or entries behind. */
+/* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
+ * skipped. */
 static void each_removed(
     const struct kl_cat *before, const struct kl_cat *after, void (*visit)(void *ctx, uint32_t id), void *ctx) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {

@@ -1,4 +1,4 @@
-/* A command over one shard or several, of one writer or several. */
+/* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
 #include "engine/shard/standing_ops.h"
 #include "engine/txn/txn.h"
 
@@ -24,7 +24,8 @@ static void end_shards(struct kl__txn_command *c, bool keep) {
     }
 }
 
-/* Its rows and its definitions become visible together. */
+/* Publishes the command's catalog change after the commit, so that its rows and definitions become visible together.
+ * Aborts the change if the commit failed. */
 static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     if (committed) {
         kl__catalog_publish(w, true, KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd)->defined_seq);
@@ -35,6 +36,7 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     w->engine->standing_ops->refresh(w->engine, NULL);
 }
 
+/* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
 static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl_catalog *catalog = w->engine->o.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
@@ -45,13 +47,14 @@ static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, 
         return rc;
     }
     kl__catalog_record(w);
-    kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog)); /* topics get the rows as the new tables have them */
+    /* topics receive the rows in the format of the new table definitions */
+    kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
     w->engine->standing_ops->refresh(w->engine, kl_catalog_draft(catalog));
     c->cmd.committed = publish;
     return KL_OK;
 }
 
-/* What it has changed is in the batches of its shards afterwards, or nothing is. */
+/* Runs the command atomically: afterwards, either all of its changes are in the batches of its shards, or none is. */
 static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
     w->earlier_changes = changes;
@@ -59,7 +62,8 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     enum kl_rc rc = w->engine->follows ? kl__fail_not_leader(w->engine, &c->cmd.err)
                                        : (c->defines ? run_defining : c->run)(c, w, &c->cmd.err);
     end_shards(c, rc == KL_OK);
-    KL_ASSERT(rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
+    /* `run` must call kl__journal_end, or its rows would be committed without their history. */
+    KL_ASSERT(rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
     w->quota.n = 0;
     if (rc != KL_OK) {
@@ -82,7 +86,9 @@ static enum kl_rc apply_command(struct kl__cmd *cmd, struct kl__writer *w, struc
     return run_command(KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd), w);
 }
 
-/* Should one of its partitions be closed, that one's writer calls it again, and it goes back to writer 0. */
+/* Runs and commits the command on its own, pausing the other writers if necessary. If one of its partitions is closed,
+ * that partition's writer calls this function again when it reopens, and the command returns to writer 0 if it needs
+ * the pause. */
 static void run_alone(struct kl_shard_call *call) {
     struct kl__txn_command *c = KL_CONTAINER_OF(call, struct kl__txn_command, call);
     struct kl__writer *w = kl__writer_current();

@@ -1,12 +1,14 @@
-/* A transaction's changes become those of the writer's batch.
+/* Commits a workspace by moving its changes into the writer's batch.
  *
- * The private operations are copied: a row's bytes hold the distance to the version before it, so real numbers change
- * their length. That takes a fraction of what the store takes to commit them.
+ * The private operations are copied, because an encoded row holds the distance to the _seq of its previous version, so
+ * its length changes when it gets its real _seq. Copying takes a fraction of the time that the store needs for the
+ * commit.
  *
- * Both take too long for others when there are many. Then the operations are written to files before, in the pool
- * (kl_bulk_new), and the commit takes these as they are. Their numbers have to be known by then, and still be higher
- * than all that is committed before: they lie some seconds ahead, and the generator skips to them in the commit. Should
- * it have come there already, the operations are copied after all. */
+ * For a large transaction, both would delay other writes too long. Its operations are instead written to files in
+ * advance, in the query pool (kl_bulk_new), and the commit ingests those files unchanged. Their _seq values must be
+ * known by then, and must still exceed all values committed earlier. They are therefore chosen a few seconds in the
+ * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
+ * copied after all. */
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
 #include "engine/shard/sequence.h"
@@ -16,15 +18,16 @@
 
 #include <stdlib.h>
 
-#define SORT_BYTES ((size_t)1 << 20) /* a larger batch is committed quicker in the order of its keys */
-#define FEW_ROWS 256                 /* of others, which the writer can look at */
+#define SORT_BYTES ((size_t)1 << 20) /* a larger batch is sorted first, because it commits faster in key order */
+#define FEW_ROWS 256 /* number of new rows from other transactions that the writer thread can afford to validate */
 #define RECENT_MS 20
 #define FEW_CHANGES 32
-#define LOOKS 5       /* until it has to look at more */
-#define AHEAD_MS 2000 /* that writing them to files may take, */
-#define OPS_PER_MS 50 /* and for each so many one more; a busy machine needs a tenth of that */
+#define LOOKS 5 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
+#define AHEAD_MS 2000 /* base time allowed for writing the operations to files */
+/* one more millisecond is allowed per this many operations; a busy machine needs a tenth of that time */
+#define OPS_PER_MS 50
 
-/* ---- before, in the pool ---- */
+/* ---- preparation in the query pool ---- */
 
 static enum kl_rc look_until_few(struct kl__workspace *ws, struct kl_err *err) {
     size_t n = FEW_ROWS;
@@ -51,7 +54,7 @@ void kl__txn_drop_bulks(struct kl__workspace *ws) {
     }
 }
 
-/* Operations in large batches. */
+/* Returns the total number of operations in the workspace's large batches. */
 static size_t count_large(const struct kl__workspace *ws) {
     size_t n = 0;
     for (size_t i = 0; i < ws->writer.n_own; i++) {
@@ -102,14 +105,14 @@ bool kl__workspace_prepare_at_once(struct kl__workspace *ws) {
     }
     KL_ASSERT(ws->snap == NULL);
     if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
-        return false; /* kl__workspace_prepare puts the same keys again, and tells why it cannot */
+        return false; /* kl__workspace_prepare writes the same keys again and reports the error */
     }
     ws->prepared = true;
     kl__txn_note_replaced(ws);
     return true;
 }
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
 void kl__txn_mark_archived(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto) {
@@ -124,6 +127,8 @@ void kl__txn_mark_archived(
     }
 }
 
+/* Prepares the commit of one written partition: checks that its user has not been erased, marks replaced rows that have
+ * been archived since, and invalidates its cached maximum key. */
 static enum kl_rc commit_partition(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, struct kl_err *err) {
     struct kl_key key;
@@ -151,7 +156,7 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
     }
 }
 
-/* Live queries, topics and others who have to hear of each row. */
+/* Returns true if a live query, topic, standing query or table watch needs to be notified of each changed row. */
 static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->e->o.listener;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
@@ -162,7 +167,7 @@ static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl_
             return true;
         }
     }
-    return ws->e->n_watches > 0 || kl__workspace_defines(ws); /* perhaps a topic */
+    return ws->e->n_watches > 0 || kl__workspace_defines(ws); /* the transaction's DDL may have created a topic */
 }
 
 static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w) {
@@ -179,7 +184,8 @@ static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w
     }
 }
 
-/* Another leader may have given the ids of its new tables to others, or told its client that it is lost. */
+/* Fails if leadership has changed since the transaction began. Another leader may have reused the IDs of its new
+ * tables, or reported the transaction to its client as lost. */
 static enum kl_rc check_lead(const struct kl__workspace *ws, struct kl_err *err) {
     if (ws->first_id != ws->e->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
@@ -216,7 +222,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         struct kl__shard *s = kl__shard(ws->e, own->own[i].id);
         if (written && ws->bulks[i] != NULL) {
             kl_batch_take_bulk(s->batch, ws->bulks[i]);
-        } else if (kl_batch_count(own->own[i].batch) > 0) { /* else it may be another writer's */
+        } else if (kl_batch_count(own->own[i].batch) > 0) { /* a shard without changes may belong to another writer */
             kl_batch_take(s->batch, own->own[i].batch, &ws->seqs);
         } else {
             continue;

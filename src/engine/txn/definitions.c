@@ -1,8 +1,9 @@
-/* Tables, indexes and views that a transaction makes, changes or drops: only its own statements see them before the
- * commit.
+/* Transactional DDL. Tables, indexes and views that a transaction creates, alters or drops are visible only to its own
+ * statements until it commits.
  *
- * They are in a fork of the catalog (catalog/fork.c), their records in the workspace's batch of the metadata shard. So
- * savepoints and errors take them back with everything else, and the commit is one for definitions and rows. */
+ * The definitions are kept in a fork of the catalog (catalog/fork.c), and their records in the workspace's batch for
+ * the metadata shard. Savepoints and errors therefore roll them back with all other changes, and definitions and rows
+ * are committed atomically. */
 #include "engine/txn/internal.h"
 
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws) {
@@ -13,7 +14,8 @@ bool kl__workspace_defines(const struct kl__workspace *ws) {
     return ws->own != NULL && kl_catalog_version(ws->own) != kl_cat_version(kl_catalog_base(ws->own));
 }
 
-/* Rows that it has written are read and told with the newest definition, which knows older ones. */
+/* Switches a partition and its recorded changes to a newer table definition. Rows are read and published with the
+ * newest definition, which can also decode older schema versions. */
 static void use_table(struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_table *now) {
     for (size_t i = 0; i < ws->writer.n_changes; i++) {
         struct kl_change *c = &ws->writer.changes[i];
@@ -24,7 +26,8 @@ static void use_table(struct kl__workspace *ws, struct kl__txn_partition *p, str
     p->table = now;
 }
 
-/* Where something rests on a table that others have changed, it stays as it was, and the next look fails. */
+/* Updates the partitions to the table definitions in the workspace's catalog. If another transaction has changed a
+ * table that this one depends on, the old definition is kept so that the next validation fails. */
 static void renew_tables(struct kl__workspace *ws) {
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         uint32_t id = p->table->id;
@@ -44,7 +47,7 @@ static void renew_tables(struct kl__workspace *ws) {
 }
 
 static void see_catalog(struct kl__workspace *ws) {
-    kl_cat_release(ws->cat); /* tables that it has written to are held by their partitions */
+    kl_cat_release(ws->cat); /* the partitions hold their own references to their tables */
     ws->writer.cat = ws->cat = kl_catalog_acquire(kl__workspace_catalog(ws));
     renew_tables(ws);
 }
@@ -69,8 +72,8 @@ enum kl_rc kl__workspace_define(
     return KL_OK;
 }
 
-/* What the transaction has written for a table or index of its own, which it has just dropped: no clean-up will know of
- * them. */
+/* Deletes the rows and index entries of a table or index that the transaction created and has now dropped. The
+ * background cleanup would never learn about them. */
 static void forget_rows(struct kl__workspace *ws, const struct kl__txn_partition *p, const struct kl_table *now) {
     struct kl_batch *b = kl__writer_shard(&ws->writer, p->scope.shard)->batch;
     if (now == NULL && p->real == NULL) {
@@ -110,7 +113,7 @@ void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_sta
     see_catalog(ws);
 }
 
-/* ---- rows of a table ---- */
+/* ---- reading a table's rows for DDL ---- */
 
 bool kl__workspace_has_made(const struct kl__workspace *ws, uint32_t table) {
     return ws->own != NULL && kl_cat_table_by_id(kl_catalog_base(ws->own), table) == NULL;

@@ -1,19 +1,21 @@
-/* Rows that others write to a table while a transaction changes its definition.
+/* Validates the rows that other transactions write to a table while a transaction changes its definition.
  *
- * The statement that changes it has looked at all rows that were there (ddl/ddl_alter.c). From before that look until
- * the commit the table is watched, so the commit knows every row that came since. Each has to fit the definition that
- * is being published: types, NOT NULL, CHECK, foreign keys. One that does not is a conflict: the transaction begins
- * anew, and its statement says what is wrong. */
+ * The DDL statement checks all existing rows (ddl/ddl_alter.c). The table is watched from before that check until the
+ * commit, so the commit knows every row written since. Each must satisfy the new definition, including its types and
+ * its NOT NULL, CHECK and foreign key constraints. A row that does not is a conflict: the transaction restarts, and its
+ * DDL statement then reports the violation. */
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>
 
-#define SCRATCH_BYTES ((size_t)64 << 20) /* of one row, and the conditions */
+#define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for one decoded row and the CHECK expressions */
 
 struct kl__txn_watch {
     struct kl__txn_watch *next;
     struct kl__watch watch;
-    bool none; /* no row fits: the transaction has made entries of all that there were */
+    /* true if any new row is a conflict, for example because the transaction has built index entries for all existing
+     * rows */
+    bool none;
 };
 
 struct beginning {
@@ -68,13 +70,13 @@ void kl__txn_end_watches(struct kl__workspace *ws) {
     }
 }
 
-/* ---- one row ---- */
+/* ---- validating one row ---- */
 
 struct fitting {
     const struct kl__workspace *ws;
     struct kl_table *table;
     struct kl_expr **checks;
-    struct kl_session session; /* of whoever has the row */
+    struct kl_session session; /* session of the user who owns the row */
     struct kl_steps steps;
     struct kl_arena arena;
 };
@@ -86,6 +88,8 @@ static enum kl_rc fail_unfit(const struct kl_table *t, struct kl_err *err) {
         t->qualified.ptr);
 }
 
+/* Returns true if a stored row satisfies the new table definition: its types, NOT NULL and CHECK constraints, and new
+ * foreign keys. */
 static bool fits(struct fitting *f, struct kl_slice bytes, int64_t seq) {
     const struct kl_table *t = f->table;
     struct kl_row_view view;
@@ -117,7 +121,7 @@ static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, str
     return good ? KL_OK : fail_unfit(f->table, err);
 }
 
-/* ---- all of them ---- */
+/* ---- validating all rows ---- */
 
 static enum kl_rc bind_checks(struct fitting *f, struct kl_err *err) {
     const struct kl_table *t = f->table;
@@ -129,6 +133,8 @@ static enum kl_rc bind_checks(struct fitting *f, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Validates the rows written to one watched table since the last call, and adds their number to *n. Returns
+ * KL_E_CONFLICT on a violation. */
 static enum kl_rc look_at_table(struct kl__workspace *ws, struct kl__txn_watch *x, size_t *n, struct kl_err *err) {
     struct fitting f = {
         .ws = ws, .table = kl_cat_table_by_id(ws->cat, x->watch.table), .steps = kl_steps_until((struct kl_until){0})};
@@ -138,7 +144,8 @@ static enum kl_rc look_at_table(struct kl__workspace *ws, struct kl__txn_watch *
         rc = kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: another transaction has written to a table that this transaction drops");
     }
-    if (rc != KL_OK || f.table == NULL || w.n == 0) { /* dropped since, or left alone */
+    if (rc != KL_OK || f.table == NULL || w.n == 0) {
+        /* a conflict was found, the table was dropped, or it has no new rows */
         kl__watched_free(&w);
         return rc;
     }

@@ -1,6 +1,6 @@
-/* Partitions that are closed for the commits of others, so that a transaction which has lost again and again comes to
- * its end. All of them are closed and opened between two batches of their writers; those of several writers while all
- * stand still. */
+/* Holds, which close partitions to the commits of other transactions so that a transaction that conflicts repeatedly
+ * can finish. All partitions of a hold are closed and reopened together, between two batches of their writer. If they
+ * belong to several writers, all writers are paused for that step. */
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>
@@ -10,7 +10,7 @@ struct kl__txn_hold {
     struct kl_engine *e;
     void (*held)(void *ctx);
     void *ctx;
-    bool several; /* writers */
+    bool several; /* true if the partitions belong to more than one writer */
     size_t n;
     struct kl__closed list[];
 };
@@ -49,7 +49,8 @@ static void free_hold(struct kl__txn_hold *h) {
     free(h);
 }
 
-/* On the writer of them all, or on writer 0 while the others stand still. False: it comes again. */
+/* Gains exclusive access to the hold's partitions, either on their only writer or on writer 0 with the other writers
+ * paused. Returns false if the call was reposted to writer 0. */
 static bool is_there(struct kl__txn_hold *h, struct kl__writer *w) {
     if (h->several && w->index != 0) {
         h->call.shard = KL_SHARD_META;
@@ -68,6 +69,8 @@ static void leave(const struct kl__txn_hold *h, struct kl__writer *w) {
     }
 }
 
+/* Closes the hold's partitions and calls its callback. If another hold has closed one of them, closes none and runs
+ * again when that partition reopens. */
 static void run_begin(struct kl_shard_call *call) {
     struct kl__txn_hold *h = KL_CONTAINER_OF(call, struct kl__txn_hold, call);
     struct kl__writer *w = kl__writer_current();

@@ -1,4 +1,4 @@
-/* What the files of this folder share. */
+/* Internal declarations shared by the files in this directory. */
 #ifndef KL_ENGINE_TXN_INTERNAL_H
 #define KL_ENGINE_TXN_INTERNAL_H
 
@@ -7,104 +7,127 @@
 #include "engine/scan/tiers.h"
 #include "engine/txn/txn.h"
 
-/* A partition that is read or written. */
+/* A partition that a transaction reads or writes. */
 struct kl__txn_partition {
     struct kl__txn_partition *next;
-    struct kl_table *table; /* of the workspace's catalog */
-    struct kl_table *real;  /* as others have it; NULL: the transaction has made it */
+    struct kl_table *table; /* the table's definition in the workspace's catalog */
+    struct kl_table *real;  /* the table's committed definition; NULL if the transaction created the table */
     struct kl_scope scope;
-    struct kl_slice user; /* for whom it was opened first: the scope of a shared table does not say */
-    int64_t seen;         /* its newest _seq at the last look: others have written what is above */
-    int64_t watermark;    /* the same moment's: rows up to it were archived */
-    int64_t horizon;      /* the same: tombstones up to it may be gone */
-    bool read;            /* the transaction rests on all of its rows */
-    bool written;         /* a statement that has ended has changed rows */
-    /* related.c */
-    bool related;                             /* a foreign key has looked at its rows */
-    struct kl_map needed_keys, needed_unique; /* entries of parents whose children the transaction has written */
-    bool unique_in_doubt;                     /* others have replaced rows since those were read */
+    /* user for whom the partition was first opened; the scope of a shared table does not record this */
+    struct kl_slice user;
+    int64_t seen;      /* newest _seq at the last validation; rows above it were written later by other transactions */
+    int64_t watermark; /* rows up to this _seq had been archived at the last validation */
+    int64_t horizon;   /* tombstones up to this _seq may have been removed at the last validation */
+    bool read;         /* true if the whole partition is in the read set */
+    bool written;      /* true if a completed statement has changed rows in the partition */
+    /* fields used by foreign_keys.c */
+    bool related; /* true if a foreign key check has read rows of the partition */
+    /* primary key and unique index entries of parent rows whose children the transaction has written */
+    struct kl_map needed_keys, needed_unique;
+    /* true if other transactions have replaced rows since the entries in needed_unique were read */
+    bool unique_in_doubt;
 };
-/* Whether the writes of others to the partition can be a conflict. */
+/* Returns true if writes of other transactions to the partition can cause a conflict. */
 static inline bool kl__txn_rests_on(const struct kl__txn_partition *p) { return p->read || p->written || p->related; }
 
-/* Versions that the transaction has replaced or deleted, and the first versions of their rows. */
+/* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
+ * versions of those rows. */
 struct kl__seq_set {
-    int64_t *slots; /* 0: free */
-    size_t cap, n;  /* cap: a power of two, or 0 */
+    int64_t *slots; /* 0 marks a free slot */
+    size_t cap, n;  /* cap is a power of two, or 0 */
 };
 
 struct kl__workspace {
     struct kl_engine *e;
     int64_t begun_ns;
-    struct kl_snapshot *snap; /* NULL: paused */
+    struct kl_snapshot *snap; /* current snapshot; NULL while the workspace is paused */
     struct kl_cat *cat;
-    struct kl_catalog *own; /* with the transaction's definitions; NULL: it has none */
-    int64_t first_id;       /* of the engine, when the transaction began */
+    struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
+    int64_t first_id;       /* the engine's first_id when the transaction began, used to detect a leadership change */
     struct kl__txn_watch *watches;
-    int64_t looked_ms; /* wall clock at the last look */
+    int64_t looked_ms; /* wall-clock time of the last validation */
     struct kl__writer writer;
-    struct kl__shard *shards; /* as many as the writer has */
-    struct kl_arena arena;    /* partitions */
+    struct kl__shard *shards; /* private shards; writer.n_own of them are in use */
+    struct kl_arena arena;    /* holds the entries of `partitions` */
     struct kl__txn_partition *partitions;
-    struct kl__seq_set replaced; /* of the first n_noted changes */
+    struct kl__seq_set replaced; /* row versions replaced by the first n_noted changes */
     size_t n_noted;
-    size_t n_left;                   /* changes at the last kl__workspace_leave */
-    bool prepared;                   /* nothing was written since kl__workspace_prepare */
-    struct kl_snowflake_block seqs;  /* n 0: not committed yet */
-    int64_t change;                  /* the id of its commit in history; 0: none */
-    struct kl_bulk **bulks;          /* of the shards whose changes are in files already; NULL: of none */
-    struct kl_snowflake_block ahead; /* the numbers there */
+    size_t n_left;                  /* number of changes at the last call of kl__workspace_leave */
+    bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
+    struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
+    int64_t change;                 /* ID of the commit in the history; 0 if there is none */
+    /* for each shard, its changes if they have already been written to files; NULL if no shard has such files */
+    struct kl_bulk **bulks;
+    struct kl_snowflake_block ahead; /* _seq values used in those files */
     struct kl_task freeing;
 };
 
 /* ---- partition.c ---- */
-/* The partition of a change; `last` may be that of the change before, or NULL. */
+/* Returns the partition of a change. `last` is the partition of the previous change, which is tried first, or NULL. */
 struct kl__txn_partition *kl__txn_partition_of(
     const struct kl__workspace *ws, const struct kl_change *c, struct kl__txn_partition *last);
+/* Returns a descriptor for reading the partition p at `snap`, which may be NULL. */
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap);
-/* Notes what others have written until the snapshot: later looks begin there. */
+/* Records the partition's newest _seq, watermark and tombstone horizon at the snapshot. Later validations start from
+ * there. */
 enum kl_rc kl__txn_see_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err);
-struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id); /* as the transaction has changed it */
+/* Returns the workspace's private shard with this ID, which holds the transaction's changes. Creates it on first
+ * use. */
+struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id);
 
 /* ---- definitions.c ---- */
-/* To the newest catalog, and the transaction's definitions over it. KL_E_CONFLICT. */
+/* Moves the workspace to the newest catalog, with the transaction's DDL changes applied on top. Returns KL_E_CONFLICT
+ * if they conflict with committed changes. */
 enum kl_rc kl__txn_follow(struct kl__workspace *ws, struct kl_err *err);
+/* Rolls the workspace's private catalog back to the saved state s, or closes it if it was created after s was saved. */
 void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);
 
-/* ---- fit.c ---- */
-/* At the rows that others have written to watched tables since the last time. KL_E_CONFLICT: one does not fit. */
+/* ---- watched_tables.c ---- */
+/* Validates the rows that other transactions have written to watched tables since the last call, and stores their
+ * number in *ret_n. Returns KL_E_CONFLICT if a row violates the new table definition. */
 enum kl_rc kl__txn_look_at_watched(struct kl__workspace *ws, size_t *ret_n, struct kl_err *err);
+/* Stops and frees all table watches of the workspace. */
 void kl__txn_end_watches(struct kl__workspace *ws);
 
-/* ---- look.c ---- */
-bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq); /* as of the last note */
-/* At a snapshot, or (NULL) on a writer at the store and the batches under way. ret_new: rows that others have
- * written. */
+/* ---- validate.c ---- */
+/* Returns true if the transaction had replaced this row version at the last call of kl__txn_note_replaced. */
+bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
+/* Validates the transaction against the commits visible in `snap`. On a writer thread, `snap` is NULL, and the store
+ * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
+ * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
 enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
-/* Notes what was replaced so far, for the looks that follow. */
+/* Records the row versions that the transaction has replaced so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
 
-/* ---- related.c ---- */
+/* ---- foreign_keys.c ---- */
+/* Records that a foreign key check has read a partition of t, and which parent entry it needs, if any. This is the
+ * private writer's `relates` callback. */
 enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
-    const struct kl__parent_entry *entry, struct kl_err *err); /* the writer's `relates` */
-/* At a row that others have written to a related partition, and after the last of them. KL_E_CONFLICT. */
+    const struct kl__parent_entry *entry, struct kl_err *err);
+/* Checks whether a row that another transaction wrote to a related partition would leave an orphan. Returns
+ * KL_E_CONFLICT if so. */
 enum kl_rc kl__txn_look_at_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
+/* Checks that the unique index entries of the referenced parent rows still exist, and returns KL_E_CONFLICT if not.
+ * Called after the partition's last new row has been validated. */
 enum kl_rc kl__txn_look_at_unique_parents(
     struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err);
-/* For keys that the transaction adds: whether a row of others meets them, and whether a watched parent has kept its
- * rows (KL_E_CONFLICT). */
+/* Returns true if a row that another transaction wrote satisfies the foreign keys that this transaction adds to t. */
 bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,
     const struct kl_row_view *row, struct kl_arena *arena);
+/* Checks that the watched table t has kept the parent rows for the foreign keys that the transaction adds. Returns
+ * KL_E_CONFLICT if a parent row may have been removed. */
 enum kl_rc kl__txn_look_at_watched_parent(
     const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- commit.c ---- */
-/* Replaced versions of the partition that were archived since, up to `upto`, get their marks, which s->batch takes. */
+/* Adds dead-row marks to s->batch for the row versions that the transaction replaced and that were archived later, that
+ * is, between p->watermark and `upto`. */
 void kl__txn_mark_archived(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto);
+/* Discards the files that were prepared for a bulk commit, if there are any. */
 void kl__txn_drop_bulks(struct kl__workspace *ws);
 
 #endif

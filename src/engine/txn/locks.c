@@ -1,4 +1,4 @@
-/* See locks.h. A lock is a hash of table, partition and primary key. */
+/* Row locks; see locks.h. A lock is identified by a hash of the table, the partition and the primary key. */
 #include "engine/txn/locks.h"
 #include "engine/txn/internal.h"
 
@@ -6,15 +6,15 @@
 #include <xxhash.h>
 
 #define STRIPES 8192
-#define CHAIN_MAX 100 /* waiters that are followed in search of a deadlock */
+#define CHAIN_MAX 100 /* maximum length of the chain of waiters that deadlock detection follows */
 #define SCRATCH_BYTES ((size_t)64 << 20)
 
 struct kl__locks {
     uint64_t seed;
-    _Atomic uint64_t releases;  /* transactions that have given up their locks */
-    pthread_mutex_t lock;       /* guards the rest */
-    struct kl_map holders;      /* lock -> struct kl__locker */
-    uint64_t released[STRIPES]; /* `releases` when a lock of this stripe was given up last */
+    _Atomic uint64_t releases;  /* number of times that a transaction has released its locks */
+    pthread_mutex_t lock;       /* protects the fields below */
+    struct kl_map holders;      /* maps each lock ID to the struct kl__locker that holds it */
+    uint64_t released[STRIPES]; /* for each stripe, the value of `releases` when one of its locks was last released */
 };
 
 struct kl__locks *kl__locks_new(void) {
@@ -47,7 +47,8 @@ static struct kl__locker *holder_of(const struct kl__locker *waiter, uint64_t id
     return has_lasted(holder->idle_since_ns, KL__LOCK_IDLE_MS) || (holder->is_limited && is_overdue) ? NULL : holder;
 }
 
-/* Makes `me` wait for a lock of `holder`: KL_E_DECLINED. Fails if that would complete a deadlock cycle. */
+/* Records that `me` waits for a lock of `holder`, and returns KL_E_DECLINED. Returns KL_E_CONFLICT instead if waiting
+ * would complete a deadlock cycle. */
 static enum kl_rc await(struct kl__locker *me, struct kl__locker *holder, uint64_t id, struct kl_err *err) {
     const struct kl__locker *at = holder;
     for (size_t i = 0; at != NULL && at != me && i < CHAIN_MAX; i++) {
@@ -73,10 +74,11 @@ static enum kl_rc take(struct kl__locker *me, uint64_t id, struct kl_err *err) {
     kl_map_put(&l->holders, kl_slice(&id, sizeof(id)), me);
     KL_GROW(me->held, me->cap, me->n_held + 1);
     me->held[me->n_held++] = id;
-    return l->released[id % STRIPES] > me->releases ? KL_E_DECLINED : KL_OK; /* its snapshot may lack that commit */
+    /* If the lock was released after the statement began, its snapshot may lack the previous holder's commit. */
+    return l->released[id % STRIPES] > me->releases ? KL_E_DECLINED : KL_OK;
 }
 
-/* ---- a statement ---- */
+/* ---- locking for a statement ---- */
 
 enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws) {
     if (me->awaited != 0) {
@@ -84,7 +86,7 @@ enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws
         struct kl__locker *holder = holder_of(me, me->awaited);
         if (holder == NULL) {
             me->awaited = 0;
-        } else if (holder->contended_since_ns == 0) { /* the lock has changed hands */
+        } else if (holder->contended_since_ns == 0) { /* the lock has a new holder */
             holder->contended_since_ns = kl_clock_mono_ns();
         }
         pthread_mutex_unlock(&me->locks->lock);
@@ -96,7 +98,8 @@ enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws
 }
 
 static enum kl_rc lock_name(struct kl__locker *me, struct kl_slice name, struct kl_err *err) {
-    uint64_t id = XXH3_64bits_withSeed(name.ptr, name.len, me->locks->seed) | UINT64_C(1) << 63; /* never 0 */
+    /* the top bit is set so that the ID is never 0 */
+    uint64_t id = XXH3_64bits_withSeed(name.ptr, name.len, me->locks->seed) | UINT64_C(1) << 63;
     pthread_mutex_lock(&me->locks->lock);
     enum kl_rc rc = me->n_held < KL__LOCKS_MAX ? take(me, id, err) : KL_OK;
     pthread_mutex_unlock(&me->locks->lock);
@@ -108,13 +111,15 @@ enum kl_rc kl__lock_row(struct kl__locker *me, const struct kl_table *t, struct 
     struct kl_buf name = {0};
     kl_buf_le32(&name, t->id);
     kl_buf_lstr(&name, t->type == KL_TABLE_SHARED ? KL_SLICE_NONE : user);
-    bool named = key == NULL || kl_pk_encode(key, t->n_pk, &name, NULL) == KL_OK; /* else no row has such a key */
+    /* if the key cannot be encoded, no row has it */
+    bool named = key == NULL || kl_pk_encode(key, t->n_pk, &name, NULL) == KL_OK;
     enum kl_rc rc = named ? lock_name(me, kl_buf_view(&name), err) : KL_OK;
     kl_buf_deinit(&name);
     return rc;
 }
 
-/* A row without a primary key is known by its first version, and a new one to nobody else. */
+/* Locks the row of one change. A row without a primary key is identified by its first version, and needs no lock if
+ * this transaction inserted it. */
 static enum kl_rc lock_change(
     struct kl__locker *me, const struct kl_change *c, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_table *t = c->table;
@@ -144,7 +149,9 @@ enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *w
     for (size_t i = me->n_changes; i < w->n_changes && me->n_held < KL__LOCKS_MAX; i++) {
         enum kl_rc one = lock_change(me, &w->changes[i], &scratch, err);
         rc = one != KL_OK ? one : rc;
-        if (one == KL_E_CONFLICT || me->awaited != 0) { /* else it takes all, so that it runs again only once */
+        if (one == KL_E_CONFLICT || me->awaited != 0) {
+            /* Otherwise continue after a declined lock and take the rest, so that the statement is retried only
+             * once. */
             break;
         }
         kl_arena_reset(&scratch);

@@ -1,26 +1,26 @@
-/* Has anything that others committed changed what a transaction rests on?
+/* Validation, which checks whether other commits have changed anything that a transaction depends on.
  *
- * Every change writes a row or a tombstone with a higher _seq, so the rows above those of the last look tell all. The
- * transaction's own rows are not looked at: there may be hundreds of thousands.
+ * Every change writes a row or a tombstone with a higher _seq, so it is enough to examine the rows above the _seq of
+ * the last validation. The transaction's own rows are not scanned, because there may be hundreds of thousands of them.
  *
- *   new is                                                              a conflict when
- *   any row                                                             the transaction read the whole partition
- *   a row whose first version, or the one before it, was replaced here  always
- *   a live row with a primary key or unique value that is put here      always
- *   another value of a key that it rests on                             always
- *   a child, or a parent that is gone                                   it makes an orphan: related.c
- *   a watermark, or a horizon of tombstones, past the last look         always: new rows may have been there already
+ *   new since the last validation                                          conflict
+ *   any row                                                                if the whole partition is in the read set
+ *   a row whose first or previous version the transaction replaced         always
+ *   a live row with a primary key or unique value the transaction wrote    always
+ *   a different value for a key in the read set                            always
+ *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
+ *   a watermark or tombstone horizon beyond the last validation            always, as new rows may have been missed
  *
- * tests/unit/engine/test_workspace.c has a case for each, and fails without any one of them. */
+ * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>
 
-#define CLOCK_MS 60000                   /* that a _seq may be older than its commit */
-#define FEW_KEYS 4                       /* cost less to look up than to find out whether anything has changed */
-#define SCRATCH_BYTES ((size_t)64 << 20) /* columns of one row */
+#define CLOCK_MS 60000 /* maximum time by which the timestamp in a _seq may precede its commit */
+#define FEW_KEYS 4     /* looking up this many keys is cheaper than checking whether any partition has changed */
+#define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for the decoded columns of one row */
 
-/* ---- replaced versions ---- */
+/* ---- replaced row versions ---- */
 
 static int64_t *find_slot(const struct kl__seq_set *s, int64_t seq) {
     size_t at = (uint64_t)seq * 0x9e3779b97f4a7c15ull >> 20 & (s->cap - 1);
@@ -72,15 +72,15 @@ void kl__txn_note_replaced(struct kl__workspace *ws) {
     ws->n_noted = w->n_changes;
 }
 
-/* ---- rows of others ---- */
+/* ---- rows written by other transactions ---- */
 
 struct look {
     struct kl__workspace *ws;
-    struct kl_batch *own; /* of the partition's shard */
+    struct kl_batch *own; /* the transaction's private batch for the partition's shard */
     struct kl_arena scratch;
     struct kl_buf tmp;
     size_t n;
-    bool changed; /* somebody has written to one of the partitions since the last look */
+    bool changed; /* true if one of the partitions may have been written since the last validation */
 };
 
 static enum kl_rc read_columns(struct look *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
@@ -91,6 +91,7 @@ static enum kl_rc read_columns(struct look *l, const struct kl__txn_partition *p
     return KL_OK;
 }
 
+/* Returns KL_E_CONFLICT if the transaction has written the same primary key as another transaction's row. */
 static enum kl_rc look_at_key(struct look *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
     struct kl_val *vals, struct kl_err *err) {
     const struct kl_table *t = p->table;
@@ -109,6 +110,7 @@ static enum kl_rc look_at_key(struct look *l, const struct kl__txn_partition *p,
     return kl_batch_has(l->own, KL_CF_PK, kl_key_view(&key)) ? KL_E_CONFLICT : KL_OK;
 }
 
+/* Returns KL_E_CONFLICT if the transaction has written the same unique index entry as another transaction's row. */
 static enum kl_rc look_at_unique(struct look *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
     struct kl_val *vals, struct kl_err *err) {
     for (size_t i = 0; i < p->table->n_indexes; i++) {
@@ -127,6 +129,8 @@ static enum kl_rc look_at_unique(struct look *l, const struct kl__txn_partition 
     return KL_OK;
 }
 
+/* Checks one row or tombstone that another transaction has written, and returns KL_E_CONFLICT if it conflicts with this
+ * one. */
 static enum kl_rc look_at_row(
     struct look *l, struct kl__txn_partition *p, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct kl_row_view view;
@@ -153,7 +157,8 @@ static enum kl_rc look_at_row(
 
 /* ---- partitions ---- */
 
-/* Whoever changes a primary key writes a row or a tombstone, too. */
+/* Sets l->changed if the partition's newest _seq or tombstone horizon has moved. Otherwise no primary key can have
+ * changed, because every such change writes a row or a tombstone. */
 static enum kl_rc look_for_change(
     struct look *l, const struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     const struct kl__partition now = kl__txn_partition(l->ws, p, snap);
@@ -163,6 +168,7 @@ static enum kl_rc look_for_change(
     return KL_OK;
 }
 
+/* Returns KL_E_CONFLICT if rows that were never validated may have been archived, or their tombstones removed. */
 static enum kl_rc look_at_moves(struct look *l, const struct kl__txn_partition *p, const struct kl__partition *now,
     int64_t horizon, struct kl_err *err) {
     int64_t watermark = 0, recent = kl_snowflake_floor(l->ws->looked_ms - CLOCK_MS);
@@ -171,6 +177,7 @@ static enum kl_rc look_at_moves(struct look *l, const struct kl__txn_partition *
     return watermark > p->seen || swept ? KL_E_CONFLICT : KL_OK;
 }
 
+/* Validates all rows of the partition above p->seen, and advances p->seen if none conflicts. */
 static enum kl_rc look_at_rows(
     struct look *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     struct kl_key from;
@@ -201,10 +208,10 @@ static enum kl_rc look_at_partition(
     return KL_OK;
 }
 
-/* ---- keys ---- */
+/* ---- keys in the read set ---- */
 
-/* While a unique index is being built, its builder may come to rows that were replaced here: their entries go with the
- * commit. */
+/* Returns true if a unique index entry that was absent now points to a row that the transaction replaced. An index
+ * build in progress can add such an entry. It is not a conflict, because the commit removes it. */
 static bool is_late_entry(const struct look *l, const struct kl__key_read *k, struct kl_slice value) {
     uint64_t be;
     if (k->cf != KL_CF_IDX || k->value.ptr != NULL || value.len != sizeof(be)) {
@@ -214,6 +221,8 @@ static bool is_late_entry(const struct look *l, const struct kl__key_read *k, st
     return has_seq(&l->ws->replaced, (int64_t)__builtin_bswap64(be));
 }
 
+/* Reads each key in the read set again, and returns KL_E_CONFLICT if its value has changed. Primary keys are skipped if
+ * no partition has changed. */
 static enum kl_rc look_at_keys(struct look *l, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_engine *e = l->ws->e;
     for (const struct kl__key_read *k = l->ws->writer.depends; k != NULL; k = k->next) {
@@ -239,9 +248,10 @@ static enum kl_rc look_at_keys(struct look *l, struct kl_snapshot *snap, struct 
     return KL_OK;
 }
 
-/* ---- all of it ---- */
+/* ---- the whole validation ---- */
 
-/* Tables that have changed have other rows than can be read here. */
+/* Returns KL_E_STALE_PLAN if a table that the transaction depends on has a new definition, because its new rows cannot
+ * be decoded with the old one. */
 static enum kl_rc check_tables(const struct kl__workspace *ws, const struct kl_cat *cat) {
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (kl__txn_rests_on(p) && kl_cat_table_by_id(cat, p->table->id) != p->real) {
@@ -260,9 +270,11 @@ static bool has_few_keys(const struct kl__workspace *ws) {
 }
 
 enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
-    struct look l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)}; /* the commit looks at every key */
+    /* The final validation on the writer thread always checks every key. */
+    struct look l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)};
     int64_t now_ms = kl_clock_wall_ms();
-    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->e->o.catalog) : NULL; /* after the snapshot */
+    /* The catalog must be acquired after the snapshot. */
+    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->e->o.catalog) : NULL;
     enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);
     kl_cat_release(cat);
     kl_arena_init(&l.scratch, SCRATCH_BYTES);

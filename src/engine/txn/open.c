@@ -1,13 +1,14 @@
-/* The list of open transactions, their limits and savepoints. See open.h. */
+/* The list of open transactions, with their limits and savepoints. See open.h. */
 #include "engine/txn/open.h"
 
 #include <stdlib.h>
 
-#define TIMED_OUT_NS ((int64_t)3600 * 1000000000) /* that it is still known why one has ended */
+/* how long a timed-out transaction stays listed, so that its client can learn why it ended */
+#define TIMED_OUT_NS ((int64_t)3600 * 1000000000)
 
 struct kl__open_list {
     pthread_mutex_t lock;
-    struct kl_map users; /* who began it -> struct kl__open_txn; guarded by lock */
+    struct kl_map users; /* maps each user ID to a list of that user's struct kl__open_txn; protected by lock */
     struct kl__locks *row_locks;
 };
 
@@ -19,7 +20,7 @@ struct kl__open_list *kl__open_list_new(void) {
     return l;
 }
 
-/* ---- one ---- */
+/* ---- freeing transactions ---- */
 
 static void drop_savepoints(struct kl__open_txn *t, const struct kl__open_savepoint *until) {
     while (t->savepoints != until) {
@@ -72,7 +73,7 @@ void kl__open_list_free(struct kl__open_list *l) {
     free(l);
 }
 
-/* ---- the list; with the lock held ---- */
+/* ---- list operations, called with the lock held ---- */
 
 static void put_first(struct kl__open_list *l, struct kl_slice actor, struct kl__open_txn *first) {
     if (first != NULL) {
@@ -82,7 +83,8 @@ static void put_first(struct kl__open_list *l, struct kl_slice actor, struct kl_
     }
 }
 
-/* Takes out all that `ends` answers true for; the caller frees them. */
+/* Unlinks those of the user's transactions for which `ends` returns true, and returns them as a list. The caller frees
+ * them. */
 static struct kl__open_txn *take_out(struct kl__open_list *l, struct kl_slice actor,
     bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
     struct kl__open_txn *first = kl_map_get(&l->users, actor), *out = NULL, **at = &first;
@@ -107,9 +109,10 @@ static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
     return t->state == KL__OPEN_TIMED_OUT && !t->taken;
 }
 
-/* ---- begin, take, give back, end ---- */
+/* ---- begin, acquire, detach and end ---- */
 
-/* The last bytes of an id, in place of random ones, are the same for as long as this server runs and leads. */
+/* Offset of the last four bytes of a transaction ID. They are not random, but hold a marker that stays the same until
+ * this node restarts or loses leadership. */
 #define MARK_AT 12
 static uint32_t mark_of(const struct kl_engine *e) {
     int64_t first_id = e->first_id;
@@ -218,7 +221,7 @@ void kl__open_give_back(struct kl__open_txn *t) {
     }
 }
 
-/* ---- while it is taken ---- */
+/* ---- operations on an acquired transaction ---- */
 
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     size_t now = kl__workspace_bytes(t->ws);
@@ -277,14 +280,15 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
     struct kl__open_savepoint *to;
     KL_TRY(find_savepoint(t, name, &to, err));
     for (struct kl__open_savepoint *s = t->savepoints; s != to; s = s->below) {
-        kl__workspace_forget(t->ws, &s->at); /* in one step then: each costs a look at all changes */
+        /* Later savepoints are discarded rather than restored, because each restore scans all changes. */
+        kl__workspace_forget(t->ws, &s->at);
     }
     kl__workspace_restore(t->ws, &to->at);
     t->uses.n = to->n_uses;
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;
-    kl__locks_end_wait(&t->locker); /* the statement that waited has failed */
+    kl__locks_end_wait(&t->locker); /* the statement that was waiting for a lock has failed */
     return kl__open_charge(t, err);
 }
 
@@ -298,9 +302,10 @@ enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct
     return KL_OK;
 }
 
-/* ---- from outside ---- */
+/* ---- ending transactions from outside their requests ---- */
 
-/* Runs over all users. Those that are out of the list are freed without the lock: that may take long. */
+/* Ends the transactions of all users for which `ends` returns true. They are freed after the lock is released, because
+ * that can be slow. */
 static void end_all(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
     struct kl__open_list *l = e->open_txns;
     struct kl__open_txn *out = NULL;
@@ -326,7 +331,9 @@ struct ending {
 static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);
-    if (t->taken) { /* its request looks when it gives it back; the commit looks at whom it writes for */
+    if (t->taken) {
+        /* A transaction that is in use ends when its request detaches it. Its commit checks for itself whether the
+         * users that it writes for still exist. */
         t->unwanted |= of;
         return false;
     }
@@ -346,7 +353,7 @@ void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
 
 struct sweep {
     int64_t now_ns;
-    struct kl__open_txn **idle; /* those that time out now */
+    struct kl__open_txn **idle; /* receives the transactions that time out in this sweep */
 };
 
 static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
@@ -357,7 +364,7 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
     }
     if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
-        t->taken = true; /* by the sweep */
+        t->taken = true; /* the sweep owns the transaction until it has discarded the changes */
         t->timed_out = *s->idle;
         *s->idle = t;
     }

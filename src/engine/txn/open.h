@@ -1,35 +1,35 @@
-/* Transactions that outlive a request: BEGIN in one, COMMIT in another.
+/* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
- * Between two requests such a transaction is a workspace (txn.h) that pauses, in a list of its user's. It holds memory,
- * and neither snapshot, lock nor thread: so a client that thinks, or never comes back, holds up nobody.
+ * Between requests, such a transaction is a paused workspace (txn.h) in a per-user list. It holds memory but no
+ * snapshot, mutex or thread, so a slow or vanished client does not block the server.
  *
  *              a statement fails
- *        OPEN ──────────────────> FAILED     takes ROLLBACK, and ROLLBACK TO while it still has its changes
+ *        OPEN ──────────────────> FAILED     accepts ROLLBACK, and ROLLBACK TO while it still has its changes
  *          │  <──────────────────   │
  *          │       ROLLBACK TO      │
- *          ├── idle for too long ───┴──> TIMED_OUT    says so to the next request, and is forgotten later
- *          └── COMMIT, ROLLBACK ──> gone
+ *          ├── idle for too long ───┴──> TIMED_OUT    reported to the next request, and removed later
+ *          └── COMMIT, ROLLBACK ──> freed
  *
- * Whoever has it from kl__open_begin or kl__open_take alone uses it, until kl__open_give_back or kl__open_end. The
- * list may be used from any thread. */
+ * The caller of kl__open_begin or kl__open_acquire has exclusive use of the transaction until it calls kl__open_detach
+ * or kl__open_end. The list may be used from any thread. */
 #ifndef KL_ENGINE_TXN_OPEN_H
 #define KL_ENGINE_TXN_OPEN_H
 
 #include "engine/jobs/running.h"
 #include "engine/txn/locks.h"
 
-#define KL__SAVEPOINTS_MAX 1000 /* of one */
+#define KL__SAVEPOINTS_MAX 1000 /* maximum number of savepoints in one transaction */
 
 enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
 
-/* One way in which a transaction has used a USER table (request/migration.c). */
+/* One use of a USER table by a transaction, recorded for the checks in request/migration.c. */
 struct kl__table_use {
     uint32_t table;
     enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY } kind;
     char user[KL_USER_ID_MAX + 1];
 };
 struct kl__table_uses {
-    struct kl__table_use *list; /* owned */
+    struct kl__table_use *list; /* heap-allocated array that this struct owns */
     size_t n, cap;
 };
 
@@ -41,63 +41,83 @@ struct kl__open_savepoint {
 };
 
 struct kl__open_txn {
-    struct kl__open_txn *next; /* of the same user; guarded by the list's lock, as the next two */
-    bool taken;                /* a request has it */
-    bool unwanted;             /* its user or the lead is gone: it ends when it is given back */
+    /* next transaction of the same user; protected by the list's lock, like the next two fields */
+    struct kl__open_txn *next;
+    bool taken; /* true while a request is using the transaction */
+    /* true if the user was dropped or leadership was lost; the transaction ends when its request detaches it */
+    bool unwanted;
     struct kl_engine *e;
-    char *actor; /* who began it */
+    char *actor; /* user who began the transaction */
     char id[40];
-    _Atomic enum kl__open_state state; /* set by who has it, or the sweep; read by all that ask for it */
+    /* set by the current owner or by the sweep; may be read by any thread that looks the transaction up */
+    _Atomic enum kl__open_state state;
     bool read_only;
     bool of_connection;
-    bool read_committed;      /* it rests on the rows that it writes or locks, not on those that it reads */
-    struct kl__locker locker; /* then */
+    /* true if the read set contains only the rows that the transaction writes or locks, not those that it reads */
+    bool read_committed;
+    struct kl__locker locker; /* row lock state, used at READ COMMITTED */
     int64_t idle_since_ns;
-    int64_t started_us;             /* wall clock: the value of now() */
-    struct kl__open_txn *timed_out; /* list of kl__open_sweep */
-    struct kl__workspace *ws;       /* NULL: nothing is left of its changes */
-    struct kl_charge charge;        /* for them */
-    size_t batch_bytes;             /* in it */
+    int64_t started_us;             /* wall-clock start time, which is the value of now() */
+    struct kl__open_txn *timed_out; /* link in the temporary list that kl__open_sweep builds */
+    struct kl__workspace *ws;       /* the transaction's workspace; NULL if its changes have been discarded */
+    struct kl_charge charge;        /* accounts for the memory of the workspace */
+    size_t batch_bytes;             /* number of bytes in `charge` that are for the workspace's batches */
     struct kl__open_savepoint *savepoints;
-    uint32_t dropped[32]; /* tables that are ON COMMIT DROP */
+    uint32_t dropped[32]; /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;
     struct kl__table_uses uses;
-    struct kl__txn_entry entry; /* in system.transactions */
+    struct kl__txn_entry entry; /* entry in system.transactions */
 };
 
 struct kl__open_list;
+/* Creates an empty list of open transactions, which the caller frees with kl__open_list_free. */
 struct kl__open_list *kl__open_list_new(void);
-void kl__open_list_free(struct kl__open_list *l); /* rolls all back; accepts NULL */
+void kl__open_list_free(struct kl__open_list *l); /* Rolls back all transactions and frees the list. Accepts NULL. */
 
-/* KL_E_RATE_LIMIT: the user has too many. Those of connections do not count: a connection has one, and they have a
- * limit of their own. */
+/* Begins a transaction for `actor` and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has too many
+ * open transactions. Transactions of connections do not count, because a connection has at most one and connections are
+ * limited separately. */
 enum kl_rc kl__open_begin(
     struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err);
-/* KL_E_NOT_FOUND: it has ended, or is somebody else's. KL_E_EXEC: it was idle for too long. KL_E_OVERLOADED: another
- * request has it. */
+/* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
+ * another user, KL_E_EXEC if it was idle for too long, and KL_E_OVERLOADED if another request is using it. */
 enum kl_rc kl__open_take(
     struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err);
-/* Whether the id is that of a transaction of another server, or of this one before its last start or election. */
+/* Returns true if the ID belongs to a transaction that began on another node, or on this node before its last restart
+ * or election. */
 bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id);
+/* Makes the transaction available to later requests and starts its idle timer, or ends it if must_end is set. The
+ * caller must not use t afterwards. */
 void kl__open_give_back(struct kl__open_txn *t);
-void kl__open_end(struct kl__open_txn *t); /* what it has not committed is gone */
+/* Ends and frees an acquired transaction, and discards its uncommitted changes. */
+void kl__open_end(struct kl__open_txn *t);
 
-/* ---- while it is taken ---- */
-/* Its changes go, with their memory. It stays, and says that it has failed. */
+/* ---- operations on an acquired transaction ---- */
+/* Discards the transaction's changes, savepoints and locks, and frees their memory. The transaction stays in the list
+ * so that later requests can be informed of the failure. */
 void kl__open_drop_changes(struct kl__open_txn *t);
-/* Accounts for the memory of its changes, and shows them in system.transactions. KL_E_TOO_LARGE: there is none left. */
+/* Charges for the memory of the transaction's changes, and updates its entry in system.transactions. Returns
+ * KL_E_TOO_LARGE if the memory budget is exhausted. */
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err);
+/* Creates a savepoint with the given name. Returns KL_E_TOO_LARGE if the transaction already has KL__SAVEPOINTS_MAX. */
 enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
-/* ROLLBACK TO, after which a failed one is open again; or RELEASE. KL_E_NOT_FOUND. */
+/* Rolls back to the newest savepoint with this name, which also reopens a failed transaction. Returns KL_E_NOT_FOUND if
+ * there is no such savepoint. */
 enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
+/* Releases the newest savepoint with this name and all later ones, keeping their changes. Returns KL_E_NOT_FOUND if
+ * there is no such savepoint. */
 enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
 
-enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err); /* KL_E_TOO_LARGE */
+/* Registers a table to be dropped at commit. Returns KL_E_TOO_LARGE if there are too many such tables. */
+enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err);
 
-/* ---- from outside ---- */
-/* Rolls back those that a user has begun; with `rows` also those of others that rest on rows of the user. */
+/* ---- ending transactions from outside their requests ---- */
+/* Rolls back the transactions that a user has begun. If `rows` is true, also rolls back the idle transactions of other
+ * users that have read or written this user's rows. */
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows);
-void kl__open_end_all(struct kl_engine *e); /* the server has lost the lead */
-void kl__open_sweep(struct kl_engine *e);   /* those that were idle for too long; a timer */
+/* Rolls back all open transactions. Called when this node loses leadership. */
+void kl__open_end_all(struct kl_engine *e);
+/* Times out the transactions that have been idle for too long. Called by a timer. */
+void kl__open_sweep(struct kl_engine *e);
 
 #endif

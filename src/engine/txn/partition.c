@@ -1,7 +1,9 @@
-/* The partitions that a transaction reads or writes, what it rests on there, and its private copies of their shards. */
+/* Tracks the partitions that a transaction reads or writes, its read set in each, and its private copies of their
+ * shards. */
 #include "engine/txn/internal.h"
 
-#define LOOKED_AT 4096 /* changes of the request under way; after more, any partition counts as written */
+/* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
+#define LOOKED_AT 4096
 
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
@@ -16,7 +18,7 @@ enum kl_rc kl__txn_see_partition(
     return kl__newest_seq(&partition, &p->seen, err);
 }
 
-/* ---- which there are ---- */
+/* ---- finding and opening partitions ---- */
 
 static bool is_of(const struct kl__txn_partition *p, uint32_t table, struct kl_slice user) {
     return p->table->id == table && (p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope.user, user));
@@ -78,10 +80,10 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     return KL_OK;
 }
 
-/* ---- what is read ---- */
+/* ---- the read set ---- */
 
-/* Changes are sorted into their partitions when the workspace is left. Entries of an index that the transaction has
- * made are in its batches without any change. */
+/* Partitions are marked as written only in kl__workspace_leave, so newer changes must be searched. A transaction with
+ * DDL counts as having written, because the entries of a new index are in its batches without any recorded change. */
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
     const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     const struct kl__txn_partition *p = find_partition(ws, t->id, user);

@@ -1,14 +1,14 @@
-/* Foreign keys between a transaction and what others commit while it runs. It has checked its rows at a snapshot; this
- * part of the look (look.c) finds what would make an orphan all the same.
+/* Validates foreign keys against the commits that happen while a transaction runs. The transaction has checked its own
+ * rows at a snapshot. This part of validation (validate.c) finds concurrent changes that would still leave an orphan.
  *
- *   others have                                         a conflict when
- *   written a child                                     the transaction has removed its parent
- *   deleted a parent, or changed its unique value       the transaction has written a child of it
+ *   another transaction has                           conflict
+ *   written a child row                               if this transaction has removed its parent
+ *   deleted a parent or changed its unique value      if this transaction has written a child of that parent
  *
- * Any other change of a parent is none: children can be added while their parent is updated. */
+ * Other changes to a parent are not conflicts, so children can be added while their parent is being updated. */
 #include "engine/txn/internal.h"
 
-#define UNIQUE_ON_WRITER 2000 /* entries that the last look may read again */
+#define UNIQUE_ON_WRITER 2000 /* maximum number of unique index entries that the final validation may read again */
 
 enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl__parent_entry *entry, struct kl_err *err) {
@@ -18,18 +18,21 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
     p->related = true;
     if (entry == NULL ||
         kl_batch_has(kl__writer_shard(w, p->scope.shard)->batch, entry->cf, kl_key_view(&entry->key))) {
-        return KL_OK; /* a row that it has written itself is watched as such */
+        return KL_OK; /* a parent row that the transaction wrote itself is already validated as a write */
     }
     struct kl_map *needed = entry->cf == KL_CF_PK ? &p->needed_keys : &p->needed_unique;
     bool is_new = kl_map_put(needed, kl_key_view(&entry->key), p) == NULL;
-    if (is_new && kl_arena_alloc(&w->drain, entry->key.len) == NULL) { /* the arena's budget stands for the map's */
+    if (is_new && kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
+        /* the map has no memory budget, so charge its key to the arena's */
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction references too many rows");
     }
     return KL_OK;
 }
 
-/* ---- rows of others ---- */
+/* ---- rows written by other transactions ---- */
 
+/* Returns KL_E_CONFLICT if the transaction has removed a parent of a child row that another transaction wrote, or if
+ * the child's table has changed. */
 static enum kl_rc look_at_child(const struct kl__workspace *ws, const struct kl__txn_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err) {
     struct kl_batch *own = kl__writer_shard((struct kl__writer *)&ws->writer, p->scope.shard)->batch;
@@ -72,7 +75,7 @@ enum kl_rc kl__txn_look_at_related(const struct kl__workspace *ws, struct kl__tx
     return p->needed_keys.count > 0 ? look_at_tombstone(p, row, arena, err) : KL_OK;
 }
 
-/* A new version does not tell which unique values the row had before. */
+/* All needed entries are read again, because a new row version does not show which unique values the row had before. */
 enum kl_rc kl__txn_look_at_unique_parents(
     struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     const struct kl_map_entry *e;
@@ -90,9 +93,10 @@ enum kl_rc kl__txn_look_at_unique_parents(
     return KL_OK;
 }
 
-/* ---- keys that the transaction adds ---- */
+/* ---- foreign keys that the transaction adds ---- */
 
-/* Whether others do not know the key, or not as one that all rows meet. */
+/* Returns true if a foreign key must hold for all rows, but the committed table does not have it in this form, so other
+ * transactions do not enforce it. */
 static bool is_new_key(const struct kl__workspace *ws, const struct kl_table *child, const struct kl_foreign_key *key) {
     const struct kl_table *real = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), child->id) : child;
     const struct kl_foreign_key *known = real != NULL ? kl_table_foreign_key(real, kl_slice_str(key->name)) : NULL;

@@ -1,4 +1,4 @@
-/* The workspace of a transaction: snapshot, private batches, and what was read. See txn.h. */
+/* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
 #include "engine/shard/sequence.h"
 #include "engine/txn/internal.h"
 
@@ -7,7 +7,8 @@
 #define PARTITION_BYTES ((size_t)16 << 20)
 #define LARGE_BYTES ((size_t)1 << 20)
 
-/* Whoever loses a right before the commit writes nothing by it. */
+/* Adds rows read by a policy to the read set, so that revoking access before the commit makes it fail. A NULL key adds
+ * the whole table. */
 static enum kl_rc rests_on(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
     struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     KL_TRY(kl__workspace_open(ws, t, KL_SLICE_NONE, err));
@@ -35,6 +36,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     return ws;
 }
 
+/* Frees the workspace's memory and releases its table and catalog references. May run in the query pool. */
 static void free_workspace(struct kl__workspace *ws) {
     kl__workspace_mark(ws, false);
     kl__txn_drop_bulks(ws);
@@ -66,7 +68,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     kl__workspace_pause(ws);
     kl__txn_end_watches(ws);
     kl__counters_release(&ws->writer.counters);
-    if (kl__workspace_is_large(ws)) { /* giving back hundreds of megabytes takes longer than a loop has */
+    if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
         ws->writer.drain.charge = ws->writer.scratch.charge = NULL;
         ws->freeing.run = run_free;
         if (kl_engine_pool_post(ws->e, &ws->freeing) == KL_OK) {
@@ -85,10 +87,10 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
                      "a time");
 }
 
-/* ---- moments ---- */
+/* ---- snapshots ---- */
 
-/* The private changes come to lie over the new snapshot. Rows that they replaced may have been archived meanwhile: they
- * would be found there again. */
+/* Validates the workspace and rebases its private changes onto a new snapshot. Replaced rows that have been archived in
+ * the meantime are marked as dead, because they would otherwise reappear from the archive. */
 static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, struct kl_err *err) {
     size_t n;
     kl__txn_note_replaced(ws);
@@ -96,7 +98,8 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         int64_t before = p->watermark, now = 0;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
-        if (!kl__txn_rests_on(p)) { /* nothing rests on its rows, so the look has passed over them */
+        if (!kl__txn_rests_on(p)) {
+            /* The transaction does not depend on this partition, so validation has skipped it. */
             KL_TRY(kl__txn_see_partition(ws, p, snap, err));
             continue;
         }
@@ -108,7 +111,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     }
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         kl_batch_over(ws->shards[i].batch, snap);
-        free(ws->shards[i].max_keys); /* others may have put higher ones */
+        free(ws->shards[i].max_keys); /* other transactions may have written higher keys */
         ws->shards[i].max_keys = NULL;
     }
     return KL_OK;
@@ -150,7 +153,8 @@ struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
     return &ws->writer;
 }
 
-/* Changes name the user as the statement's session does, which may end before the transaction. */
+/* Each change is pointed at its partition's copy of the user ID, because the statement's session may end before the
+ * transaction does. */
 void kl__workspace_leave(struct kl__workspace *ws) {
     struct kl__writer *w = &ws->writer;
     struct kl__txn_partition *p = NULL;
@@ -183,7 +187,8 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
 }
 
-/* Before the catalog changes: tables that something rests on stay as they are. */
+/* Recomputes which partitions are written. It must run before the catalog is restored, because tables that the
+ * transaction depends on keep their definitions. */
 static void find_written(struct kl__workspace *ws) {
     struct kl__txn_partition *p = NULL;
     for (struct kl__txn_partition *x = ws->partitions; x != NULL; x = x->next) {
@@ -204,7 +209,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->deferred = s->deferred;
     w->journal = s->journal;
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
-    ws->n_noted = 0; /* what was taken back is no conflict any more */
+    ws->n_noted = 0; /* rebuild the set of replaced versions, because rolled-back changes cannot conflict */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_cut(w->publisher, s->n_topic_ops);
     find_written(ws);
@@ -212,7 +217,9 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        int64_t upto = p->watermark; /* marks that older changes got since have gone, too */
+        /* The rollback has also removed dead-row marks added for older changes since the savepoint, so add them
+         * again. */
+        int64_t upto = p->watermark;
         if (upto == 0) {
             continue;
         }
@@ -243,7 +250,7 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
     return ws->bulks != NULL || kl__workspace_bytes(ws) > LARGE_BYTES;
 }
 
-/* ---- the end ---- */
+/* ---- state needed for the commit ---- */
 
 bool kl__workspace_defers(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 

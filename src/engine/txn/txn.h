@@ -1,27 +1,28 @@
-/* A transaction beside the writers: it runs in the query pool, in a workspace of its own, and becomes part of the
- * database in one short step on a writer.
+/* Optimistic transactions. A transaction runs in the query pool in a private workspace, and a writer thread commits it
+ * in one short step.
  *
- *   statements   see a snapshot with the transaction's own changes over it. INSERT, UPDATE and DELETE are the code of
- *                dml/, with a writer that is none (KL__PRIVATE): its batches are never committed themselves. Rows get
- *                numbers from KL_OWN_SEQ on, above all real ones
- *   look         (look.c) at what others have committed since: has any of it changed what the transaction rests on?
- *                In the pool, over newer and newer snapshots, until hardly anything is new
- *   commit       (commit.c) on the writer that owns the shards: a last look, at the commits since and at the batch
- *                under way; then the private operations go into that batch with real numbers. So _seq rises with the
- *                commits, and live queries, flushes and uploads see nothing special
+ *   statements   see a snapshot with the transaction's own changes on top. INSERT, UPDATE and DELETE use the code in
+ *                dml/ with a private writer (KL__PRIVATE), whose batches are never committed directly. Rows get
+ *                provisional _seq values from KL_OWN_SEQ upward, above all real values.
+ *   validation   (validate.c) checks whether later commits have changed anything in the transaction's read set. It
+ *                repeats in the query pool, on newer snapshots, until few new rows appear.
+ *   commit       (commit.c) runs on the writer that owns the shards. It validates once more against the latest
+ *                commits and the pending batch, and then moves the private operations into that batch with real _seq
+ *                values. _seq thus rises in commit order, and live queries, flushes and uploads need no special case.
  *
- * What a transaction always rests on: the rows that it replaced or deleted are still those, keys and unique values that
- * it has put are still free. With kl__workspace_reads and kl__workspace_reads_key also on what it has read: then it is
- * serializable, as if it had run alone at the moment of its commit. Without, as a statement alone in PostgreSQL's READ
- * COMMITTED, it may have read what is older.
+ * Validation always checks that the rows that the transaction replaced or deleted are unchanged, and that the primary
+ * keys and unique values that it wrote are still free. kl__workspace_reads and kl__workspace_reads_key add the rows
+ * that it has read. The transaction is then serializable, as if it had run alone at the time of its commit. Without
+ * them it may have read older data, like a single statement in PostgreSQL's READ COMMITTED.
  *
- * KL_E_CONFLICT, from whichever step: others were quicker, and the transaction must begin anew in another workspace.
- * KL_E_STALE_PLAN: a table that it wrote to has changed; its statements are bound again first.
+ * Any step can return KL_E_CONFLICT, which means that another transaction committed first and this one must restart in
+ * a new workspace. KL_E_STALE_PLAN means that a table that it wrote to has changed, so its statements must be bound
+ * again before it restarts.
  *
- * Between kl__workspace_pause and the next kl__workspace_begin it holds memory, and neither snapshot nor lock: it can
- * wait for its client as long as it likes, and holds back no writer, flush, clean-up or erasure. Each begin moves it to
- * the newest snapshot, after a look. That is not noticed by a serializable one, since nothing that it has read has
- * changed.
+ * Between kl__workspace_pause and the next kl__workspace_begin, a workspace holds memory but no snapshot or lock. It
+ * can wait for its client indefinitely without delaying any writer, flush, cleanup or erasure. Each kl__workspace_begin
+ * validates it and moves it to the newest snapshot. A serializable transaction cannot observe this, because nothing
+ * that it has read has changed.
  *
  * A workspace belongs to one thread at a time. */
 #ifndef KL_ENGINE_TXN_TXN_H
@@ -30,133 +31,172 @@
 #include "engine/dml/dml.h"
 
 struct kl__workspace;
-struct kl__workspace *kl__workspace_new(
-    struct kl_engine *e, struct kl_charge *charge); /* who pays for its memory: e->long_writes */
-void kl__workspace_free(struct kl__workspace *ws);  /* accepts NULL; its charge has to end then */
-/* rc, or the error to tell when it failed since its memory was refused. */
+/* Creates a paused, empty workspace. Its memory is accounted to `charge`, which the caller begins on the budget
+ * e->long_writes. */
+struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge);
+/* Frees a workspace. Accepts NULL. The caller must end the workspace's charge afterwards. */
+void kl__workspace_free(struct kl__workspace *ws);
+/* Returns rc, unless the workspace failed because it exceeded its memory budget. In that case, sets err and returns
+ * KL_E_TOO_LARGE. */
 enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err);
 
-/* ---- statements; in the query pool ---- */
-/* Takes the newest snapshot for what follows, and the newest catalog: no row in the snapshot is newer. */
+/* ---- running statements, in the query pool ---- */
+/* Takes the newest snapshot, and then the newest catalog, so that no row in the snapshot is newer than the catalog. A
+ * workspace that has run before is validated first. */
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err);
-void kl__workspace_pause(struct kl__workspace *ws);                         /* lets the snapshot go; twice is fine */
-struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws); /* NULL: paused */
+/* Releases the workspace's snapshot. Calling it twice is harmless. */
+void kl__workspace_pause(struct kl__workspace *ws);
+/* Returns the workspace's snapshot, or NULL while it is paused. */
+struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws);
+/* Returns the catalog snapshot that the workspace currently uses. The result is borrowed from the workspace. */
 const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws);
-/* The partition will be read or written. Before a statement does so. KL_E_STALE_PLAN: the table is gone. */
+/* Registers the user's partition of t. It must be called before a statement reads or writes the partition. Returns
+ * KL_E_STALE_PLAN if the table no longer exists. */
 enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err);
-/* Statements run through this writer, between the two. */
+/* Returns the workspace's private writer and makes it the current writer of this thread. Statements run through it
+ * until kl__workspace_leave is called. */
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws);
+/* Ends the use of the private writer on this thread, and marks the partitions that it changed as written. */
 void kl__workspace_leave(struct kl__workspace *ws);
-/* Queries see the changes up to now, until the same with false: for the steps of one statement. */
+/* If `set` is true, makes queries see only the changes made so far, until it is called again with false. This keeps the
+ * steps of one statement from seeing each other's writes. */
 void kl__workspace_mark(struct kl__workspace *ws, bool set);
-size_t kl__workspace_bytes(const struct kl__workspace *ws);  /* of its changes */
-bool kl__workspace_is_large(const struct kl__workspace *ws); /* others should not wait until they are on disk */
-/* Changes can be taken back to a savepoint, the newest one first. What was read stays read. Not while it is entered. */
+size_t kl__workspace_bytes(const struct kl__workspace *ws); /* Returns the size of the workspace's changes in bytes. */
+/* Returns true if the changes are so large that other writes should not wait for them to reach the disk. */
+bool kl__workspace_is_large(const struct kl__workspace *ws);
+/* A state to which a workspace's changes can be rolled back. Savepoints must be restored or forgotten newest first, and
+ * not while the workspace is entered. A rollback does not shrink the read set. */
 struct kl__savepoint {
     size_t n_changes, n_topic_ops, n_shards;
     struct kl__deferred deferred;
     struct kl__journal *journal;
-    struct kl_catalog_state definitions; /* zero: it had no own ones */
+    struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
     size_t n_quota_changes;
 };
+/* Returns a savepoint for the workspace's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
-void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s); /* which is gone then */
-void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);  /* the changes stay */
+/* Rolls the workspace back to the savepoint, which is invalid afterwards. */
+void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s);
+/* Discards the savepoint and keeps the changes made since. */
+void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);
 
-/* ---- definitions (definitions.c) ---- */
-/* The catalog that its statements are bound against: the real one, until it has changed definitions itself. */
+/* ---- DDL (definitions.c) ---- */
+/* Returns the catalog against which the transaction's statements are bound. This is the engine's catalog until the
+ * transaction runs DDL, and a private one afterwards. */
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws);
-/* One operation on the transaction's own catalog, between the two, while it is entered. Records of the same commit go
- * into *ret_batch. */
+/* Begins one operation on the transaction's private catalog, which is returned in *ret. Other records for the same
+ * commit go into *ret_batch. The workspace must be entered, and kl__workspace_end_ddl must follow. */
 enum kl_rc kl__workspace_define(
     struct kl__workspace *ws, struct kl_catalog **ret, struct kl_batch **ret_batch, struct kl_err *err);
-void kl__workspace_defined(struct kl__workspace *ws, bool keep); /* else nothing has happened */
-bool kl__workspace_defines(const struct kl__workspace *ws);      /* its commit changes the catalog */
-/* Before the statement begins that changes how rows of the table have to be: its commit will look at those that others
- * write from now on. none: any such row is a conflict. In the query pool; waits for the writers. */
+/* Ends the catalog operation. Keeps its changes if `keep` is true, and rolls them back otherwise. */
+void kl__workspace_defined(struct kl__workspace *ws, bool keep);
+/* Returns true if committing the workspace changes the catalog. */
+bool kl__workspace_defines(const struct kl__workspace *ws);
+/* Starts watching a table, so that the commit validates the rows that other transactions write to it from now on. If
+ * `none` is true, any such row is a conflict. Called before a statement that changes the requirements on the table's
+ * rows. It waits for the writer threads, so it must run in the query pool. */
 enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool none, struct kl_err *err);
-/* Whether only the transaction knows the table. */
+/* Returns true if the transaction created the table, so that other transactions cannot see it yet. */
 bool kl__workspace_has_made(const struct kl__workspace *ws, uint32_t table);
-/* Visits every partition of a table that has rows, as the transaction sees them. */
+/* Calls `visit` for every partition of a table that has rows, including the partitions that the transaction has
+ * opened. */
 enum kl_rc kl__workspace_each_partition(
     struct kl__workspace *ws, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err);
-/* Where its rows are read: *at has table and scope. */
+/* Sets the snapshot or batch in *at through which the transaction reads a partition. The caller sets its table and
+ * scope first. */
 void kl__workspace_look_at(const struct kl__workspace *ws, struct kl__partition_at *at);
 
-/* ---- what it has read ---- */
-/* The transaction rests on every row of an open partition, and on there being no other. */
+/* ---- the read set ---- */
+/* Adds a whole open partition to the read set, so that any change to it, including an insert, is a conflict. */
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user);
-/* Whether the partition has to be read through the batch of its shard; w: a workspace's writer. */
+/* Returns true if the partition must be read through the private batch of its shard, because the transaction may have
+ * written to it. w is a workspace's private writer. */
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user);
-/* It rests on the row with this primary key, or on there being none. vals: of the key's columns. */
+/* Adds the row with this primary key, or its absence, to the read set. `vals` holds the values of the key columns. */
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err);
 
-/* ---- the end ---- */
-/* In the query pool, paused, after the last statement: what can be done before the writer has it. */
+/* ---- committing ---- */
+/* Does the part of the commit that can be done before the writer thread takes over. Called in the query pool after the
+ * last statement, with the workspace paused. */
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
-/* The same on any thread, for a small one whose last statement has just looked at what others have written: the writer
- * has little left to look at. False: it is no such one, and nothing was done. */
+/* Prepares a small workspace that has just been validated, which leaves little for the writer thread to validate. May
+ * be called on any thread. Returns false if the workspace needs kl__workspace_prepare instead. */
 bool kl__workspace_prepare_at_once(struct kl__workspace *ws);
-/* After that, on the writer that owns its shards, or while the others stand still: into the batches of the shards, for
- * the commit of the moment. After an error the caller rolls these back. The workspace stays until the commit has ended,
- * as changes have their bytes there; it is good for nothing else any more. */
+/* Validates a prepared workspace and moves its changes into the pending batches of their shards. Called on the writer
+ * thread that owns the shards, or while the other writers are paused. After an error, the caller rolls the batches
+ * back. The workspace cannot run more statements, but must stay allocated until the commit has finished, because the
+ * changes point into its memory. */
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
-bool kl__workspace_defers(const struct kl__workspace *ws); /* checks of foreign keys are still to be made */
-/* Whether it has changed anything, rows or topics. */
+/* Returns true if deferred foreign key checks are pending. */
+bool kl__workspace_defers(const struct kl__workspace *ws);
+/* Returns true if the workspace has changed any rows, sequence counters, topics or definitions. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
-/* Shard number i, from 0, of those that it has read or written. False: there are no more. */
+/* Stores in *ret the ID of the i-th shard, counting from 0, that the workspace has read or written. Returns false if
+ * there is no such shard. */
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret);
-/* Whether somebody else has closed one of the partitions that it has written (hold.c), and its shard. After
- * kl__workspace_prepare. */
+/* Returns true, and the shard in *ret_shard, if another transaction has closed a partition that this workspace has
+ * written (hold.c). Called after kl__workspace_prepare. */
 bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard);
-/* Whether it has read or written rows that are this user's own. */
+/* Returns true if the workspace has read or written a partition that belongs to this user. */
 bool kl__workspace_concerns(const struct kl__workspace *ws, struct kl_slice user);
-/* Statements showed rows of their own with a _seq from KL_OWN_SEQ on: what it has become, 0 without a commit. Others
- * stay as they are. */
+/* Converts a provisional _seq (KL_OWN_SEQ or above) of the workspace's rows to its committed value, or to 0 if there
+ * was no commit. Other values are returned unchanged. */
 int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq);
-int64_t kl__workspace_change(const struct kl__workspace *ws); /* the id of its commit in history; 0: none */
+/* Returns the ID of the workspace's commit in the history, or 0 if there is none. */
+int64_t kl__workspace_change(const struct kl__workspace *ws);
 
-/* ---- a command over several shards (command.c) ---- */
+/* ---- commands that span several shards (command.c) ---- */
 struct kl__txn_shard {
     struct kl__shard *shard;
-    int64_t last_seq; /* before the command */
+    int64_t last_seq; /* the shard's last _seq before the command ran */
     size_t ops;
 };
-/* Like a kl__cmd, whose place it takes: engine, loop and finish of `cmd` are set, rc and err are there in the end. */
+/* A writer command that can change several shards, used instead of a plain kl__cmd. The caller sets the engine, loop
+ * and finish fields of `cmd`, and finds the result in its rc and err fields. */
 struct kl__txn_command {
     struct kl__cmd cmd;
     struct kl_shard_call call;
-    struct kl__txn_shard *shards; /* whose batches `run` changes; none: nothing but messages */
+    /* shards whose batches `run` changes; empty if the command only writes topic messages */
+    struct kl__txn_shard *shards;
     size_t n_shards;
-    bool alone;          /* as a commit of its own: others of the same batch do not wait for a large one */
-    bool no_messages;    /* the same, and it makes no messages */
-    bool defines;        /* it changes the catalog: between kl_catalog_begin and publish */
-    int64_t defined_seq; /* before the first of its rows */
-    bool several; /* writers own its shards, or it defines: it is alone on writer 0, while all others stand still */
+    bool alone;       /* commits the command separately, so that other commands do not wait for a large one */
+    bool no_messages; /* commits the command separately, and publishes no topic messages for its changes */
+    /* true if the command changes the catalog; it then runs between kl_catalog_begin and kl_catalog_publish */
+    bool defines;
+    int64_t defined_seq; /* for a command that changes the catalog, a _seq below those of all its rows */
+    /* true if the shards belong to several writers or the command changes the catalog; it then runs alone on writer 0
+     * while all other writers are paused */
+    bool several;
     enum kl_rc (*run)(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err);
-    /* Whether it has to wait for a closed partition, and of which shard; NULL: never. */
+    /* Optional callback that returns true, and the shard, if the command must wait for a closed partition. */
     bool (*closed)(const struct kl__txn_command *c, uint16_t *ret_shard);
 };
-/* KL_E_OVERLOADED, KL_E_SHUTTING_DOWN; else it belongs to a writer, and may be over already. */
+/* Posts the command to a writer thread, which then owns it and may finish it before this function returns. Fails with
+ * KL_E_OVERLOADED or KL_E_SHUTTING_DOWN. */
 enum kl_rc kl__txn_command_post(struct kl__txn_command *c) KL_MUST_CHECK;
 
 /* ---- commits that change the catalog (catalog_change.c) ---- */
-/* On writer 0, before the commit: notes what the clean-up has to remove of tables and indexes that the change drops. */
+/* Records cleanup work for the tables and indexes that the pending catalog change drops. Called on writer 0 before the
+ * commit. */
 void kl__catalog_record(struct kl__writer *w);
-/* After it: everybody sees the change, and the clean-up starts. all: the other writers stand still, and have told their
- * listeners when this returns; else they do so before their next batch. seq: rows that were committed with the change
- * have higher ones. */
+/* Publishes the catalog change and starts the cleanup. Called on writer 0 after the commit. If `all` is true, the other
+ * writers are paused, and their listeners have been notified when this returns; otherwise each writer notifies its
+ * listeners before its next batch. Rows committed with the change have a _seq above `seq`. */
 void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq);
 
-/* ---- who keeps losing (hold.c) ---- */
-/* Partitions that a transaction rested on when it met a conflict, closed for the commits of others until it ends. Who
- * holds some waits for nobody else's: all are closed in one step. Only those that `role` may write to: who may only
- * read a table keeps nobody from writing there, and may lose for good. */
+/* ---- holds for transactions that conflict repeatedly (hold.c) ---- */
+/* A hold closes the partitions that a transaction was using when it hit a conflict, so that other transactions cannot
+ * commit to them until it ends. All partitions are closed in one step, so a holder never waits for another hold. A hold
+ * covers only partitions that the role may write to: a user with read-only access cannot block a table's writers, and
+ * may therefore keep conflicting. */
 struct kl__txn_hold;
+/* Creates a hold for those partitions of the workspace that `role` may write to, without closing them yet. The caller
+ * frees it with kl__txn_hold_end. */
 struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role role);
-/* Waits for those that others have closed, closes them, then calls `held` on a writer. */
+/* Waits until no other hold covers the partitions, closes them, and then calls `held` on a writer thread. */
 void kl__txn_hold_begin(struct kl__txn_hold *h, void (*held)(void *ctx), void *ctx);
-void kl__txn_hold_end(struct kl__txn_hold *h); /* opens and frees; accepts NULL */
+/* Reopens the partitions and frees the hold, asynchronously. Accepts NULL. */
+void kl__txn_hold_end(struct kl__txn_hold *h);
 
 #endif
