@@ -1,4 +1,5 @@
-/* The changes that an UNDO or SHOW CHANGE names, and their rows as the caller may see them today. */
+/* Finds the changes that an UNDO or SHOW CHANGE selects, and decodes their rows under the current table definitions and
+ * policies. */
 #include "auth/agent.h"
 #include "engine/undo/internal.h"
 #include "sql/func/func.h"
@@ -37,8 +38,9 @@ static bool is_own_token(const struct kl_session *s, const struct kl__change_rec
     return s->agent == NULL || kl_slice_eq_str(c->token_id, s->agent->id);
 }
 
-/* The record has the token's name, so a dropped token is found too. Names are a user's own: in the shared scope an
- * administrator reaches the tokens of others by their ids alone. */
+/* Returns true if the change was made by the statement's token, and the caller may access it. The record contains the
+ * token's name, so a dropped token also matches. Token names are unique only per user, so in the shared scope an
+ * administrator must identify another user's token by id. */
 static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, const struct kl__change_record *c) {
     const struct kl_session *s = u->call->ctx->session;
     struct kl_slice token = u->call->plan->token;
@@ -47,7 +49,8 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
     return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_shown(s, scope, c);
 }
 
-/* A change that was undone is left out, unless the token itself undid it: that undo goes back with the rest. */
+/* Visits the scope's changes that the statement's token made. A change that is already undone is skipped, unless the
+ * same token undid it, because that undo is then reverted too. */
 static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit, bool *found) {
     int64_t after = 0, since_us = u->call->plan->since_us;
     KL_TRY(since_us > 0 ? kl__changes_until(h, since_us - 1, &after, u->err) : KL_OK);
@@ -93,7 +96,8 @@ static enum kl_rc stop_at_token(void *ctx, const struct kl_agent_token *t) {
     return kl_slice_eq_str(named, t->agent.name) || kl_slice_eq_str(named, t->agent.id) ? KL_E_EXISTS : KL_OK;
 }
 
-/* For a token without changes. A misspelt name, or the token of another user, must not pass for "nothing to undo". */
+/* Fails unless the user has the specified token. Called when the token has no changes, so that a misspelled name or
+ * another user's token is not reported as "nothing to undo". */
 static enum kl_rc check_token_exists(struct kl__undo *u) {
     const struct kl_session *s = u->call->ctx->session;
     enum kl_rc rc = kl_agent_token_each(u->call->engine->o.tokens, NULL, s->user, stop_at_token, u, u->err);
@@ -135,6 +139,8 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
 
 /* ---- tables ---- */
 
+/* Binds the table's current permissions and policies for the caller, and initializes its write context. For UNDO, also
+ * opens the table in the workspace. */
 static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     struct kl__context *ctx = u->call->ctx;
     const struct kl_sql_ctx sql = {.cat = (struct kl_cat *)u->cat, .session = ctx->session};
@@ -218,7 +224,8 @@ enum kl_rc kl__undo_passes(
     return kl_guard_test(g, &ev, ret, u->err);
 }
 
-/* Values are those of to_json(), but for numbers that JavaScript would round: these are text, as in results. */
+/* Values are formatted as by to_json(), except that BIGINT and DECIMAL values are strings, as in query results, because
+ * JavaScript would round them. */
 enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const struct kl_val *row, bool key_only,
     struct kl_arena *arena, struct kl_slice *ret) {
     size_t n = key_only ? t->n_pk : t->n_cols;

@@ -1,7 +1,7 @@
-/* SHOW CHANGE: the rows of one change, before and after, with the columns that their tables have today.
+/* SHOW CHANGE: lists the old and new rows of one change, with the current columns of their tables.
  *
- * Today's policies for SELECT are asked about each of the two versions. One that they hide is NULL, and a row without
- * any version to show is left out. */
+ * The current SELECT policies are applied to each of the two versions. A hidden version is shown as NULL, and a row
+ * with no visible version is omitted. */
 #include "engine/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
@@ -11,7 +11,8 @@ struct showing {
     uint64_t n_rows;
 };
 
-/* Both stay as they are when the version is not to be shown. */
+/* Formats a row version and its primary key as JSON. Leaves *key and *row unchanged if the version does not exist, no
+ * longer fits the table's types, or is hidden by a policy. */
 static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
     struct kl_slice *key, struct kl_slice *row) {
     bool is_shown = v.bytes.len > 0;
@@ -25,6 +26,7 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
     return is_shown ? kl__undo_json(u, t->table, t->a, false, u->scratch, row) : KL_OK;
 }
 
+/* Sends one row of the change to the result, unless the caller can see neither of its versions. */
 static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct showing *s = ctx;
     struct kl__undo *u = &s->u;
@@ -53,7 +55,8 @@ static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, co
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog); /* after the snapshot: no row in it is newer */
+    /* acquired after the snapshot, so it has the schema of every row */
+    struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog);
     struct kl_arena scratch;
     struct showing s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
     kl_arena_init(&s.u.arena, ARENA_BYTES);

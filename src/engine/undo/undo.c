@@ -1,18 +1,22 @@
-/* UNDO: which rows go back, and to what (docs/adr/075).
+/* UNDO: determines which rows to revert, and to which version (docs/adr/075). It has three phases:
  *
- *   gather   the changes, oldest first. For each row their newest run without a gap is kept: one change continues the
- *            run when it found the row as the one before had left it. A gap is an edit by somebody else
- *   decide   a row that is still as its run has left it goes back to what was before the run; others are skipped
- *   write    write_rows.c
+ *   gather   Reads the changes, oldest first, and keeps each row's newest run of consecutive changes. A change
+ *            continues the run if its old row equals the previous change's new row. Otherwise there is a gap,
+ *            which is an edit that is not being undone.
+ *   decide   If a row still equals the result of its run, it is reverted to its version before the run.
+ *            Other rows are skipped.
+ *   write    Writes the reverted rows (write_rows.c).
  *
- * Rows are compared by their values, not by _seq: an undo writes new versions, and older changes must still be undone
- * after it. A row is known by its primary key, else by origin_seq, which it keeps when it returns. */
+ * Rows are compared by value rather than by _seq, because an undo writes new versions, and older changes must still be
+ * revertible after it. A row is identified by its primary key, or without one by its origin_seq, which it keeps when it
+ * is reinserted. */
 #include "engine/dml/allowance.h"
 #include "engine/quota/quota.h"
 #include "engine/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)1 << 30)
-#define KEYS_BYTES ((size_t)4 << 20) /* of keys in the result, which must fit into the user's memory */
+/* limit on the total size of the keys in the result, which must fit in the user's memory budget */
+#define KEYS_BYTES ((size_t)4 << 20)
 
 struct kl__undo_change {
     struct kl_scope scope;
@@ -24,7 +28,8 @@ struct kl__undo_step {
     struct kl__undo_change *change;
 };
 
-/* A version that no longer fits the table equals no other. */
+/* Sets *ret_same to true if two row versions have the same values, or if both are absent. A version that no longer fits
+ * the table's types differs from all others. */
 static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version a,
     struct kl__undo_version b, bool *ret_same) {
     *ret_same = (a.bytes.len == 0) == (b.bytes.len == 0);
@@ -54,8 +59,8 @@ static bool is_left_out(const struct kl__undo_table *t, const struct kl__undo_ch
     return t->refusal != NULL || c->at_us < t->rewritten_us;
 }
 
-/* The primary key as the store has it, and its columns in t->a. KL_E_TYPE: the version has no key that the table could
- * have today. */
+/* Builds the identity of a row version: its encoded primary key, or its origin_seq in a table without one. Leaves the
+ * key columns in t->a. Returns KL_E_TYPE if the version has no valid key under the current definition. */
 static enum kl_rc identify_row(
     struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl_key *ret) {
     const struct kl_table *table = t->table;
@@ -76,6 +81,8 @@ static enum kl_rc identify_row(
     return kl__dml_key(&t->dml, t->a, ret) == KL_OK ? KL_OK : KL_E_TYPE;
 }
 
+/* Sets *ret to the undo state of the row to which a version belongs, creating it on first use. A row without a valid
+ * primary key is marked as skipped. */
 static enum kl_rc find_row(
     struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl__undo_row **ret) {
     struct kl_key identity;
@@ -99,6 +106,7 @@ static enum kl_rc find_row(
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
 }
 
+/* Adds one row of the current change to that row's run of changes, or starts a new run if there is a gap. */
 static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct kl__undo *u = ctx;
     const struct kl__undo_version before = {row->before, row->before_seq}, after = {row->after, row->seq};
@@ -143,8 +151,9 @@ static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h
 
 /* ---- decide ---- */
 
-/* No key leads to these rows, so all that were written since the oldest change are looked at. The commit rests on the
- * whole partition: two undos at once would both return a row. */
+/* Finds the current versions of the affected rows in a table without a primary key, by scanning all rows written since
+ * the oldest change. Adds the whole partition to the read set, because two concurrent undos could otherwise both
+ * reinsert a row. */
 static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t) {
     static const int16_t slots[] = {KL_COL_ORIGIN, KL_COL_SEQ};
     const struct kl_scan scan = {.table = t->table,
@@ -171,6 +180,7 @@ static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Reads the row's current version into r->current, which stays empty if the row does not exist. */
 static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__dml *d = &r->of->dml;
     struct kl__undo_version now = r->now;
@@ -187,7 +197,8 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     return rc == KL_OK ? keep_version(u, now, &r->now) : rc;
 }
 
-/* A change may have reached rows that its author cannot read, through a foreign key. */
+/* Fails, and removes the row's key from the result, if the policies hide the row from the caller. Through a foreign key
+ * action, a change can affect rows that its author cannot read. */
 static enum kl_rc check_shown(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->of;
     struct kl_slice key = r->key;
@@ -199,7 +210,8 @@ static enum kl_rc check_shown(struct kl__undo *u, struct kl__undo_row *r) {
     return is_shown ? KL_OK : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies hide the row");
 }
 
-/* Policies see the tables as they are before the undo. */
+/* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they
+ * are before the undo. */
 static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->of;
     const struct kl_plan *p = t->rules.plan;
@@ -216,10 +228,12 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
                              : "INSERT");
 }
 
+/* Compares the row's current version with the versions before and after its run of changes, and marks the row to be
+ * reverted or skipped. A row that needs no change gets neither mark. */
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     bool is_guarded = r->of->dml.guarding != NULL, is_untouched, is_back;
     if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (is_guarded || !r->has_gap)) {
-        return KL_OK; /* it came and went */
+        return KL_OK; /* the changes inserted the row and deleted it again */
     }
     KL_TRY(is_guarded ? check_shown(u, r) : KL_OK);
     KL_TRY(read_current(u, r));
@@ -236,6 +250,7 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     return KL_OK;
 }
 
+/* Decides for each gathered row whether it is reverted or skipped. */
 static enum kl_rc decide_rows(struct kl__undo *u) {
     for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
         KL_TRY(t->rows.count > 0 && t->table->n_pk == 0 ? find_keyless_rows(u, t) : KL_OK);
@@ -249,9 +264,9 @@ static enum kl_rc decide_rows(struct kl__undo *u) {
     return KL_OK;
 }
 
-/* ---- the end ---- */
+/* ---- undo markers and the result ---- */
 
-/* A change counts as undone when one of its rows is. */
+/* Marks a change as undone if at least one of its rows was not skipped. */
 static enum kl_rc mark_changes(struct kl__undo *u) {
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
@@ -271,6 +286,8 @@ static enum kl_rc send_outcome(
     return u->call->to->row(u->call->to, cells, u->err);
 }
 
+/* Sends one result row for each reverted or skipped row, and one summary row for each table whose rows were skipped as
+ * a group. */
 static enum kl_rc send_outcomes(struct kl__undo *u) {
     uint64_t n = 0;
     size_t key_bytes = 0;

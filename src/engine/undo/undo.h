@@ -1,7 +1,7 @@
-/* UNDO and SHOW CHANGE, over the history that commits have left (engine/history/history.h).
+/* UNDO and SHOW CHANGE, which are based on the history that commits record (engine/history/history.h).
  *
- * An undo is an ordinary transaction in a workspace (txn/txn.h). It writes through the code of dml/, so indexes, files,
- * live queries and topics follow, and it keeps history itself. Both run in the query pool. */
+ * An undo is an ordinary transaction in a workspace (txn/txn.h). It writes through dml/, so indexes, files, live
+ * queries and topics are updated as usual, and it records history itself. Both statements run in the query pool. */
 #ifndef KL_ENGINE_UNDO_UNDO_H
 #define KL_ENGINE_UNDO_UNDO_H
 
@@ -13,12 +13,15 @@ struct kl__undo_call {
     struct kl__context *ctx;
     const struct kl_plan_undo *plan;
     struct kl_snapshot *snap;
-    struct kl_sink *to; /* has begun; gets the rows and their end */
+    /* receives the result rows and the end of the result; the caller has already called its `begin` */
+    struct kl_sink *to;
 };
-/* w: the writer of ws, which is entered and has no changes yet. Rows: table_name, key, outcome, detail. */
+/* Runs an UNDO in the workspace `ws`, which must be entered and have no changes yet. `w` is the workspace's writer.
+ * Sends result rows with the columns table_name, key, outcome and detail. Does not commit. */
 enum kl_rc kl__undo(
     const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
-/* Rows: table_name, key, operation, before, after. */
+/* Runs SHOW CHANGE, and sends result rows with the columns table_name, key, operation, before and after. Returns
+ * KL_E_NOT_FOUND if the change is unknown. */
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err);
 
 #endif

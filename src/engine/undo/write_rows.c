@@ -1,13 +1,13 @@
-/* Writes the rows of an UNDO, and leaves out those that a constraint refuses.
+/* Writes the rows of an UNDO, and skips those that violate a constraint. Each round has three steps:
  *
- *   1   rows that go are deleted, and those that are restored give up their index entries: unique values may have
- *       changed places
- *   2   the earlier versions are written. A restored row is an UPDATE for whoever listens
- *   3   foreign keys are checked, row by row. None of their actions runs: the change has the rows that they wrote, and
- *       children that came later are somebody else's
+ *   1   Rows to be removed are deleted, and the index entries of rows to be restored are removed, because rows may
+ *       have swapped unique values.
+ *   2   The earlier versions are written. Subscribers see a restored row as an UPDATE.
+ *   3   Foreign keys are checked row by row. Their actions do not run, because the change already includes the rows
+ *       that its actions wrote, and child rows that were added later are not part of it.
  *
- * A row that stays keeps its unique values and its parent, which may refuse another row. So a round with a refusal is
- * taken back, and the next one runs without the refused rows. */
+ * A skipped row keeps its unique values and its parent, which may cause another row to violate a constraint. A round
+ * that skips a row is therefore rolled back, and the next round runs without the skipped rows. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/undo/internal.h"
 
@@ -35,6 +35,8 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
     return kl__index_row_removed(&t->dml, t->a, r->now.seq);
 }
 
+/* Checks the row's earlier version against the current constraints, and writes it as an INSERT or UPDATE. Does nothing
+ * if the row did not exist before. */
 static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->of;
     struct kl__dml *d = &t->dml;
@@ -48,7 +50,8 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__check_room(u->call->engine, u->err));
     KL_TRY(replaces ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
     KL_TRY(kl__undo_open(u, t, r->before, vals));
-    for (size_t i = 0; i < d->t->n_cols; i++) { /* NOT NULL, lengths and enums may have come since */
+    for (size_t i = 0; i < d->t->n_cols; i++) {
+        /* NOT NULL, length limits or enums may have been added since the change */
         KL_TRY(kl_sql_assign(&d->t->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
     }
     KL_TRY(kl__dml_check_row(d, NULL, vals));
@@ -68,7 +71,9 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
 
 /* ---- foreign keys ---- */
 
-/* The values of a key's columns in `row`. False: there is no row, one of them is NULL, or `other` has the same. */
+/* Copies the values of a foreign key's columns from `row` to `ret`, and returns true if they need a check. Returns
+ * false if `row` is NULL, if `other` has the same values, or if a value is NULL, except for a partly NULL child key
+ * with MATCH FULL. */
 static bool has_own_values(const struct kl_reference *ref, const uint16_t *cols, const struct kl_val *row,
     const struct kl_val *other, struct kl_val *ret) {
     bool differs = other == NULL;
@@ -82,7 +87,7 @@ static bool has_own_values(const struct kl_reference *ref, const uint16_t *cols,
     return nulls == 0 || (cols == ref->cols && ref->key->rules.match_full && nulls < ref->key->n_cols);
 }
 
-/* KL_E_NOT_FOUND. The commit rests on a parent that is found. */
+/* Looks up the parent row with the key `vals`, and adds it to the read set. Returns KL_E_NOT_FOUND if there is none. */
 static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref, const struct kl_val *vals) {
     struct kl__parent_entry entry;
     for (size_t i = 0; i < ref->key->n_cols; i++) {
@@ -93,6 +98,8 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref,
     return d->w->relates(d->w, ref->parent, d->user, &entry, d->err);
 }
 
+/* Checks that a parent row exists for each foreign key value that the undo changes in this row. Returns KL_E_CONSTRAINT
+ * otherwise. */
 static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->of;
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
@@ -115,7 +122,7 @@ static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
     return KL_OK;
 }
 
-/* A value that a parent loses. */
+/* A referenced key value that the undo removes from a parent row. */
 struct lost_value {
     struct kl__key_value value;
     struct kl__undo_row *row;
@@ -133,7 +140,8 @@ static enum kl_rc keep_parent(void *ctx, const struct kl__key_value *value, int6
             s->ref.child->qualified.ptr, s->ref.key->name));
 }
 
-/* All lost values of one key together: a child without an index is scanned once. */
+/* Marks as skipped the parent rows whose removed key values are still referenced through the foreign key `by`. All
+ * values are checked together, so that a child table without an index is scanned only once. */
 static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, const struct kl_referencing *by) {
     struct orphan_search s = {.u = u};
     struct kl__key_value *lost = NULL;
@@ -149,7 +157,8 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         KL_TRY(kl__undo_open(u, t, r->now, t->a));
         KL_TRY(r->before.bytes.len > 0 ? kl__undo_open(u, t, r->before, t->b) : KL_OK);
         bool loses = has_own_values(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
-        enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK; /* another row may have it now */
+        /* another parent row may have this key now */
+        enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {
             *v = (struct lost_value){{.next = lost, .vals = vals}, r};
             lost = &v->value;
@@ -187,7 +196,8 @@ static size_t count_written(const struct kl__undo *u) {
     return n;
 }
 
-/* Ends with the first step that refuses one of the n rows: later ones would judge a state that will never be. */
+/* Runs one round for `n` rows. Once a row has been skipped, the remaining foreign key steps are omitted, because they
+ * would check a state that will be rolled back. */
 static enum kl_rc run_round(struct kl__undo *u, size_t n) {
     KL_TRY(each_written(u, clear_current));
     KL_TRY(each_written(u, put_earlier));
