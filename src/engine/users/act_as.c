@@ -1,4 +1,4 @@
-/* EXECUTE AS USER: who may act as whom. Requests and live queries ask here. */
+/* Authorizes EXECUTE AS USER and switches the session to the target user, for both requests and live queries. */
 #include "auth/agent.h"
 #include "engine/shard/writer.h"
 #include "engine/users/audit.h"
@@ -21,7 +21,7 @@ enum kl_rc kl_engine_act_as(
         return rc;
     }
     kl_err_clear(err);
-    /* An actor without the right gets the same answer for unknown users: it must not learn which users exist. */
+    /* An unauthorized actor gets the same error for unknown users, so that it cannot learn which users exist. */
     rc = kl_auth_may_act_as(s->user, s->role, acts_for, target, exists ? u.role : KL_ROLE_USER, err);
     if (rc != KL_OK) {
         kl__audit_denied(e, s, target, arena);

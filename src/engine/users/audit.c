@@ -1,18 +1,17 @@
-/* Records of the audit log in the meta family.
+/* Stores the audit log in the meta column family.
  *
- * Key: KL_META_AUDIT u8 | microseconds since 1970 u64 be | number u32 be.
- * Value: version u8 (1) | flags u8 (1 details, 2 ip, 4 subject) | s actor | s action | s target | [s details] | [s ip]
- * | [s subject]
- *        with s: varint length, bytes.
+ *   key     KL_META_AUDIT u8 | microseconds since 1970 u64 be | number u32 be
+ *   value   version u8 (1) | flags u8 (1 details, 2 ip, 4 subject) | s actor | s action | s target
+ *           | [s details] | [s ip] | [s subject]                                  s: varint length, bytes
  *
- * A change of the catalog or of a user carries its record in its own batch: there is no change without a record and no
- * record without the change. What changes nothing (EXECUTE AS USER, SHOW ...) is posted to the metadata writer and
- * shares a batch with others.
+ * A change to the catalog or to a user is committed in the same batch as its audit record, so neither exists without
+ * the other. Entries for operations that change nothing (such as EXECUTE AS USER and SHOW) are posted to the metadata
+ * writer thread and share a batch with other commands.
  *
- * Of posted entries that repeat within a minute (same actor, action, target, details) the first is recorded, and the
- * next one after that minute says how many there were.
+ * If posted entries with the same actor, action, target and details repeat within a minute, only the first is recorded.
+ * The next such entry after that minute states how many were omitted.
  *
- * Kept: 90 days and at most 100,000 entries. A sweep removes what is beyond, as a range of keys. */
+ * The log keeps entries for 90 days, and at most 100,000 of them. A sweep removes the rest with a range deletion. */
 #include "engine/shard/ask.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
@@ -30,7 +29,7 @@
 
 enum { HAS_DETAILS = 1, HAS_IP = 2, HAS_SUBJECT = 4 };
 
-static _Atomic uint32_t next_number; /* any thread */
+static _Atomic uint32_t next_number; /* source of entry numbers; incremented from any thread */
 
 struct posted {
     struct kl__cmd cmd;
@@ -55,6 +54,7 @@ static void put_optional(struct kl_buf *out, struct kl_slice s) {
     }
 }
 
+/* Encodes an entry and adds it to the batch under the key for `us` and `number`. */
 static void put_record(struct kl_batch *b, const struct kl__audit_entry *e, int64_t us, uint32_t number) {
     char key[KEY_BYTES];
     struct kl_buf rec = {0};
@@ -78,6 +78,8 @@ void kl__audit(struct kl_batch *b, const struct kl__audit_entry *e) {
 
 static struct kl_slice get_optional(struct kl_reader *r, bool there) { return there ? kl_read_lstr(r) : KL_SLICE_NONE; }
 
+/* Decodes an audit record. The strings in *ret point into `rec`. Returns KL_E_CORRUPT if the key or value is
+ * malformed. */
 static enum kl_rc decode_record(
     struct kl_slice key, struct kl_slice rec, struct kl__audit_entry *ret, struct kl_err *err) {
     struct kl_reader k, v;
@@ -99,7 +101,8 @@ static enum kl_rc decode_record(
 }
 
 struct kl_slice kl__audit_id(const struct kl__audit_entry *e, char out[KL__AUDIT_ID_BYTES]) {
-    /* Microseconds within the millisecond make the number's part unique also when it starts over with the process. */
+    /* The entry number restarts with the process, so the microseconds within the millisecond are included to keep the
+     * id unique. */
     int n = snprintf(
         out, KL__AUDIT_ID_BYTES, "audit_%lld_%03x%08x", (long long)(e->us / 1000), (unsigned)(e->us % 1000), e->number);
     return kl_slice(out, (size_t)n);
@@ -118,7 +121,7 @@ enum kl_rc kl__audit_each(struct kl_engine *e, kl__audit_visit *visit, void *ctx
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- records on their own ---- */
+/* ---- entries that are committed on their own ---- */
 
 static enum kl_rc apply_posted(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     (void)w;
@@ -131,7 +134,7 @@ static void free_posted(struct posted *p) {
     free(p);
 }
 
-/* ---- from a server that does not lead: s actor | s action | s target | s details | s ip | s subject ---- */
+/* ---- entries forwarded by a follower: s actor | s action | s target | s details | s ip | s subject ---- */
 
 static void note_leader(struct kl_engine *engine, const struct kl__audit_entry *e) {
     const struct kl_slice texts[] = {e->actor, e->action, e->target, e->details, e->ip, e->subject};
@@ -189,22 +192,22 @@ enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entr
     return kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err);
 }
 
-/* ---- repeats ---- */
+/* ---- deduplication of repeated entries ---- */
 
-/* A service that runs every statement as one of its users must not write a record for each: the first of a minute
- * stands for the others, and the next one says how many there were. Entries may push each other out; then there is a
- * record more. */
+/* A service that runs every statement as one of its users must not write a record for each. Only the first entry within
+ * this interval is recorded, and the next recorded entry states how many were omitted. A hash collision evicts an entry
+ * from the table of recent entries, which only causes an extra record. */
 #define REPEAT_US ((int64_t)60 * 1000000)
-#define SWEEP_AFTER 50000 /* records since the last sweep */
+#define SWEEP_AFTER 50000 /* number of posted records that triggers an early sweep */
 
 static struct {
-    pthread_mutex_t lock; /* a leaf: nothing is taken while it is held */
+    pthread_mutex_t lock; /* leaf lock: no other lock is acquired while it is held */
     struct {
         uint64_t hash;
         int64_t us;
         uint32_t more;
-    } seen[4096];    /* guarded by lock */
-    uint32_t posted; /* guarded by lock: since the last sweep */
+    } seen[4096];    /* recently recorded entries, indexed by hash; protected by lock */
+    uint32_t posted; /* number of records posted since the last early sweep; protected by lock */
 } recent = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static uint64_t hash_of(const struct kl_engine *e, const struct kl__audit_entry *entry) {
@@ -216,7 +219,8 @@ static uint64_t hash_of(const struct kl_engine *e, const struct kl__audit_entry 
     return h;
 }
 
-/* Whether the entry is to be recorded; *ret_more: how many like it were not. */
+/* Returns true if the entry should be recorded, and false if it repeats a recent one. Sets *ret_more to the number of
+ * identical entries omitted so far, and *ret_sweep to true if a sweep should run now. */
 static bool is_due(
     struct kl_engine *e, const struct kl__audit_entry *entry, int64_t now_us, uint32_t *ret_more, bool *ret_sweep) {
     uint64_t h = hash_of(e, entry);
@@ -272,7 +276,7 @@ void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry) {
     }
 }
 
-/* ---- what is recorded of a statement ---- */
+/* ---- entries for statements ---- */
 
 static const char *const actions[] = {
     [KL_PLAN_CREATE_NAMESPACE] = "CREATE_NAMESPACE",
@@ -338,6 +342,8 @@ static struct kl_slice print_path(struct kl_arena *arena, const struct kl_plan_f
     return s != NULL ? kl_slice_str(s) : f->storage;
 }
 
+/* Returns the audit target of a statement, such as "user:alice" or a qualified table name. The string may be allocated
+ * in the arena. */
 static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena) {
     switch (p->kind) {
     case KL_PLAN_CREATE_USER:
@@ -392,7 +398,8 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     }
 }
 
-/* A session made inside the server may name no other actor than its user. */
+/* Returns the session's actor, or its user if the actor is not set, as in some sessions that the server creates
+ * internally. */
 static struct kl_slice actor_of(const struct kl_session *s) { return s->actor.len > 0 ? s->actor : s->user; }
 
 bool kl__audit_of(
@@ -433,7 +440,7 @@ void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl
     kl__audit_post(e, &entry);
 }
 
-/* ---- a user who is erased ---- */
+/* ---- redaction for an erased user ---- */
 
 struct forgetting {
     struct kl__awaited awaited;
@@ -443,6 +450,8 @@ struct forgetting {
     struct kl_arena arena;
 };
 
+/* Collects a copy of the entry without its IP address and details, if its actor is the erased user and it has either
+ * field. */
 static enum kl_rc note_act(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
     struct forgetting *f = ctx;
     if (!kl_slice_eq(e->actor, f->user) || (e->ip.len == 0 && e->details.len == 0)) {
@@ -484,9 +493,10 @@ enum kl_rc kl__audit_forget(struct kl_engine *e, struct kl_slice user, struct kl
     return rc;
 }
 
-/* ---- what is kept ---- */
+/* ---- retention ---- */
 
-/* The first key to stay; false: all stay. */
+/* Stores the first key to retain in cut_key. Returns false if there is nothing to remove, or on an error, which is
+ * returned in *ret_rc. */
 static bool find_cut(struct kl_engine *e, char cut_key[KEY_BYTES], enum kl_rc *ret_rc, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(e->o.store, KL_META_AUDIT, NULL);
     struct kl_slice old = make_key(kl_clock_wall_us() - KEEP_DAYS * KL_US_PER_DAY, 0, cut_key);

@@ -1,104 +1,123 @@
-/* Erasure: everything that a user stored is removed, and a receipt stays.
+/* Erasure removes everything that a user has stored and leaves only a receipt. It goes through these states:
  *
- *   DROP USER             the user cannot log in any more; everything is kept
- *     | the grace period: RESTORE USER brings the user back
- *   asked                 a record, in one commit with DROP USER .. IMMEDIATELY, or when the grace period is over.
- *                         Nobody can write as this user any more
- *   counted               the record says what there is to remove: a crash later does not change the receipt
- *   left                  all is gone but files in storages that could not be reached; the record names them, if any,
- *                         and they are tried again. In a cluster it names the members that have not erased their
- *                         own disk, too
- *   done                  in one commit: the user's record is gone, the erasure's is the receipt. The id is free
+ *   dropped     After DROP USER, the user can no longer log in, but all data is kept. During the grace period,
+ *               RESTORE USER reactivates the account.
+ *   requested   An erasure record is created, in the commit of DROP USER ... IMMEDIATELY or when the grace period
+ *               ends. From now on, all writes as this user are rejected.
+ *   counted     The record lists how much data will be removed, so a later crash does not change the receipt.
+ *   remaining   Everything is removed except files in unreachable storages. The record names those storages, if any,
+ *               and they are retried. In a cluster, it also names the nodes that have not yet erased their own disk.
+ *   done        One commit deletes the user's record and turns the erasure record into the receipt. The user id can
+ *               then be reused.
  *
- * A job of kind user_cleanup takes it from asked to done (erasure_job.c), and is queued again after a failure; the
- * record brings it back after a restart. system.erasures shows the records. */
+ * A user_cleanup job (erasure_job.c) advances an erasure from requested to done. The job is queued again after a
+ * failure, and is recreated from the record after a restart. system.erasures shows the records. */
 #ifndef KL_ENGINE_USERS_ERASURE_H
 #define KL_ENGINE_USERS_ERASURE_H
 
 #include "engine/jobs/jobs.h"
 
-#define KL__DIGEST_BYTES 32 /* SHA-256 */
+#define KL__DIGEST_BYTES 32 /* size of a SHA-256 digest */
 
 enum kl__erasure_state {
     KL__ERASURE_ASKED = 1,
     KL__ERASURE_COUNTED = 2,
     KL__ERASURE_DONE = 3,
     KL__ERASURE_LEFT = 4
-}; /* on disk */
+}; /* the values are stored on disk */
 struct kl__erasure {
-    int64_t requested_us; /* with the user its key */
+    int64_t requested_us; /* time of the request; forms the record's key together with the user id */
     struct kl_slice user;
     enum kl__erasure_state state;
-    uint64_t job;    /* number in the job's id */
-    int64_t done_us; /* 0: not yet */
+    uint64_t job;    /* numeric part of the job id */
+    int64_t done_us; /* time of completion; 0 until the erasure is done */
     uint64_t rows, files, bytes;
-    uint8_t digest[KL__DIGEST_BYTES]; /* of the list of what is removed */
-    /* Ids of storages with files that are not removed yet; of one that was dropped since they never will. Then members
-     * of a cluster that have not done their part: "server 2". */
+    uint8_t digest[KL__DIGEST_BYTES]; /* SHA-256 of the list of removed items */
+    /* List of the storages whose files are not yet removed, followed by the cluster nodes that have not finished their
+     * part (such as "server 2"). A storage that has since been dropped stays in the list permanently. */
     struct kl_slice outstanding;
 };
 #define KL__ERASURE_SEPARATOR ", "
-struct kl_slice kl__erasure_next_item(struct kl_slice *rest); /* the first of such a list, which is left without it */
+/* Returns the first item of a list joined by KL__ERASURE_SEPARATOR, and advances *rest past it. */
+struct kl_slice kl__erasure_next_item(struct kl_slice *rest);
 
 /* ---- users (erasure_record.c) ---- */
-/* Takes up what an earlier start left; on a server that follows another one, its users alone. */
+/* Resumes the unfinished erasures found in the store: blocks writes by their users and, except on a follower, queues
+ * their jobs. */
 enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err);
-/* Whether the user was dropped, or never was. Reads the store. */
+/* Returns true if the user has been dropped or does not exist. Reads the store. */
 bool kl__is_dropped(struct kl_engine *e, struct kl_slice user);
-/* Puts the record into the metadata shard's batch; ret is what kl__erasure_go needs after the commit. On the metadata
- * writer. */
+/* Requests an erasure by adding its record to the metadata shard's batch, and blocks the user's writes. After the
+ * commit, pass *ret to kl__erasure_queue_job. Runs on the metadata writer thread. */
 void kl__erasure_ask(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret);
-/* That commit has failed, or may have: soon the user counts as being erased only if the store says so. Any thread;
- * never waits. */
+/* Unblocks the user's writes asynchronously, unless the store has an unfinished erasure for the user. Call it if the
+ * commit after kl__erasure_request failed or its outcome is unknown. May be called from any thread; never blocks. */
 void kl__erasure_reread(struct kl_engine *e, struct kl_slice user);
-/* Queues the job, again if it has failed. Any thread; never waits. */
+/* Queues the erasure's job, or queues it again if it has failed. May be called from any thread; never blocks. */
 void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x);
+/* Writes the id of the erasure's job ("UC-" and 12 hex digits) to `ret` as a C string. */
 void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES]);
-/* Users whose grace period is over; jobs that have failed. On the background thread. */
+/* Requests the erasure of dropped users whose grace period has ended, and queues failed erasure jobs again. Runs on the
+ * background thread. */
 void kl__erasures_sweep(struct kl_engine *e);
-/* Whether an erasure of the user was ever asked for, as far as can be told. */
+/* Returns true if an erasure was ever requested for this user id. Also returns true if the store cannot be read. */
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
-/* In order of users, then of time. Texts are borrowed for the call. Stops at the first code that is not KL_OK. */
+/* Callback for kl__erasures_each. The record's strings are valid only during the call. */
 typedef enum kl_rc kl__erasure_visit(void *ctx, const struct kl__erasure *x);
+/* Calls `visit` for each erasure record, ordered by user and then by time. Stops at the first result other than KL_OK
+ * and returns it. */
 enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void *ctx, struct kl_err *err);
 
-/* The same of another server: key and value of a record. Nobody writes as this user until it is done. */
+/* Updates the in-memory state from an erasure record that another node has written. Writes as the record's user are
+ * rejected until the erasure is done. */
 enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
-/* All that a user had is gone from the store, and now from memory. */
+/* Drops a user's data from the in-memory caches and indexes, after it has been removed from the store. */
 void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
 
-/* ---- the members of a cluster (erasure_members.c) ---- */
+/* ---- cluster nodes (erasure_members.c) ---- */
 struct kl__erasure_step {
-    enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind; /* between members */
+    enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind; /* the values are sent between nodes */
     struct kl_slice user;
-    uint64_t index; /* the last entry of the log that may have anything of the user */
+    uint64_t index; /* index of the last log entry that may contain the user's data */
     const _Atomic bool *stop;
 };
-/* Has every member take the step, this one too, and adds those that have not to the list `missing`. Blocks.
- * KL_E_CLUSTER_UNAVAILABLE: one is away. KL_E_TIMEOUT: one needs more time, or a further entry in the log. */
+/* Runs the step on every node, including this one, and appends the nodes that did not complete it to the list
+ * `missing`. Blocks. Returns KL_E_CLUSTER_UNAVAILABLE if a node is offline, or KL_E_TIMEOUT if a node needs more time
+ * or another log entry. */
 enum kl_rc kl__erasure_ask_members(
     struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err);
-void kl__erasures_serve(struct kl_engine *e); /* the other end of that; once */
+/* Registers the handler that runs erasure steps requested by other nodes. Call it once. */
+void kl__erasures_serve(struct kl_engine *e);
+/* Returns true if an item of kl__erasure.outstanding names a cluster node rather than a storage. */
 bool kl__erasure_is_server(struct kl_slice item);
-bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x); /* for members that are away, and no more */
+/* Returns true if the only outstanding items of the erasure are nodes that are currently offline. */
+bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x);
+/* Sets the error for an erasure that is waiting for the nodes listed in `outstanding`, and returns
+ * KL_E_CLUSTER_UNAVAILABLE. */
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err);
-/* Queues the jobs that have failed so, once all members are back. On the background thread. */
+/* Queues the erasure jobs again if one has failed because of an offline node and all nodes are now online. Runs on the
+ * background thread. */
 void kl__erasures_look(struct kl_engine *e);
 
 /* ---- rows in SHARED tables (erasure_shared.c) ---- */
-/* The user as a value of the table's owner column, which borrows. False: it has none, or the name is no UUID. */
+/* Converts the user id to a value of the table's owner column. The value may point into `user` or the arena. Returns
+ * false if the table has no owner column or the conversion fails, as for a UUID column and an id that is not a UUID. */
 bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret);
-/* Applies ON_ERASE, removes files, and adds the number of deleted or changed rows to *rows. If `only` is not NULL, its
- * keys are the ids of the tables to visit, and the records of changes keep the user's name. Blocks. */
+/* Applies ON_ERASE to the user's rows in SHARED tables, removes the user's files there, and adds the number of deleted
+ * or updated rows to *rows. If `only` is not NULL, its keys are the ids of the tables to process, and change records
+ * keep the user's name. Blocks. */
 enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const struct kl_map *only,
     const _Atomic bool *stop, uint64_t *rows, struct kl_err *err);
 
 /* ---- the job (erasure_job.c) ---- */
 extern const struct kl__job_kind kl__erasure_kind;
-/* subject: of the job. Texts are in it and in the arena. */
+/* Reads the erasure record named by a job's subject string. The strings in *ret point into `subject` and the arena. */
 enum kl_rc kl__erasure_read(
     struct kl_engine *e, const char *subject, struct kl_arena *arena, struct kl__erasure *ret, struct kl_err *err);
+/* Adds the erasure record to the batch. */
 void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x);
+/* Completes an erasure after its job has succeeded: marks the record as done and deletes the user's record, in the
+ * batch. Runs on the metadata writer thread. */
 void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
 
 #endif

@@ -1,22 +1,26 @@
-/* The job that erases a user. Each step may be done again, so a crash at any point is made up for by starting over.
+/* The job that erases a user. Every step is idempotent, so the job simply starts over after a crash.
  *
- *   1  nobody writes   the user's writer refuses to (dml.c), also what began before and commits later; what it had
- *                      accepted is committed; the user's requests and a running export end. Then his rows and
- *                      files in SHARED tables go (erasure_shared.c). When that fails the rest goes all the same, and
- *                      later runs of the job try again
- *   2  count           versions of rows, files, bytes, and a digest of their list, into the record
- *   3  hot store       names of files go to the list of garbage, then the user's range of keys goes, in every family,
- *                      while no rows move between tiers; messages of topics about his rows are emptied
- *   4  account         exports, what the record and the audit log say of the person; the name stays, so that nobody
- *                      else takes it yet
- *   5  the store       writes anew what held any of it (kl_store_scrub)
- *   6  files           of FILE columns, of segments, their copies in the cache, whatever else lies in the user's
- *                      folders. A storage that fails holds up no other: the record names it, and later runs of the job
- *                      do only this step. Then the store once more, for the names of files
- *   7  members         in a cluster each does 4 to 6 on its own disk, and cuts its log (erasure_members.c)
+ *   1  stop writes   The user's writer thread rejects writes (dml.c), including those that began earlier and commit
+ *                    later. Writes that it has already accepted are committed, and the user's requests and any running
+ *                    export are ended. Then the user's rows and files in SHARED tables are erased (erasure_shared.c).
+ *                    If that fails, the other steps still run, and later runs of the job retry it.
+ *   2  count         The numbers of row versions, files and bytes, and a digest of their list, go into the record.
+ *   3  hot store     File names are added to the garbage list, and then the user's key range is deleted in every
+ *                    column family, while no rows move between tiers. Topic messages about those rows are emptied.
+ *   4  account       Exports are removed, as is the personal data in the user's record and in the audit log. The
+ *                    user id stays reserved, so that it cannot be reused yet.
+ *   5  scrub         The store rewrites its files that contained any of this data (kl_store_scrub).
+ *   6  files         The files of FILE columns and segments, their cached copies, and anything else in the user's
+ *                    directories are removed. A failing storage does not block the others: the record names it, and
+ *                    later runs repeat only this step. The store is then scrubbed again, to remove the file names.
+ *   7  nodes         In a cluster, each node runs steps 4 to 6 on its own disk and compacts its log
+ *                    (erasure_members.c).
  *
- * The digest is SHA-256 over one line for each thing, in the order of keys: "row <table id> <_seq>", "file <storage>
- * <path> <bytes> <XXH3>", "export <name> <bytes>". */
+ * The digest is the SHA-256 of one line per item, in key order:
+ *
+ *   row <table id> <_seq>
+ *   file <storage> <path> <bytes> <XXH3>
+ *   export <name> <bytes> */
 #include "auth/agent.h"
 #include "engine/dml/dml.h"
 #include "engine/index/vector.h"
@@ -35,8 +39,8 @@
 #include <stdio.h>
 #include <time.h>
 
-#define SEGMENT_BYTES ((size_t)16 << 20) /* of one segment's record while it is looked at */
-#define READERS_MS 60000                 /* that files may still be read for */
+#define SEGMENT_BYTES ((size_t)16 << 20) /* memory limit for decoding one segment record */
+#define READERS_MS 60000                 /* how long to wait for readers of the files to finish */
 #define POLL_MS 20
 #define RECORD_BYTES ((size_t)1 << 20)
 #define LOG_TRIES 4
@@ -47,9 +51,9 @@ struct erase {
     struct kl__erasure record;
     struct kl_scope scope;
     EVP_MD_CTX *digest;
-    struct kl_arena arena; /* texts of the record */
-    uint64_t shared_rows;  /* deleted or changed in SHARED tables, by this run */
-    bool garbage_stays;    /* for a member of the cluster, and with it the names of files */
+    struct kl_arena arena; /* holds the strings of the erasure record */
+    uint64_t shared_rows;  /* number of rows that this run has deleted or updated in SHARED tables */
+    bool garbage_stays; /* the garbage list still has file names, because another node has yet to remove those files */
 };
 struct step {
     struct kl__awaited awaited;
@@ -70,9 +74,10 @@ static enum kl_rc run_step(struct erase *x, uint16_t shard,
     return kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err);
 }
 
-/* ---- 1: nobody writes ---- */
+/* ---- step 1: stop writes ---- */
 
-/* A command after all those that were accepted before. */
+/* Drops the user's rows in the shard's STREAM tables. The command also acts as a barrier, because it runs after all
+ * previously accepted commands. */
 static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct step *st = KL_CONTAINER_OF(c, struct step, awaited.cmd);
     if (s->id == KL_SHARD_SHARED) {
@@ -91,7 +96,8 @@ static enum kl_rc find_export(void *ctx, const struct kl__job_view *job) {
     return works && mine ? KL_E_END : KL_OK;
 }
 
-/* It looks now and then whether its user is being erased. */
+/* Waits until the user has no running export. An export job checks periodically whether its user is being erased, and
+ * then stops. */
 static enum kl_rc wait_for_export(struct erase *x, struct kl_err *err) {
     while (kl__jobs_each(x->engine->jobs, find_export, x) == KL_E_END) {
         KL_TRY(check_stop(x, err));
@@ -100,7 +106,7 @@ static enum kl_rc wait_for_export(struct erase *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- 2: what there is ---- */
+/* ---- step 2: count ---- */
 
 static void count_removed(struct erase *x, uint64_t rows, uint64_t files, uint64_t bytes) {
     x->record.rows += rows;
@@ -172,7 +178,8 @@ static enum kl_rc with_segment(
     return rc;
 }
 
-/* Until it has been emptied a storage is outstanding: should it be dropped before that, the receipt names it. */
+/* Adds a storage to the record's outstanding list, where it stays until its files are removed. If the storage is
+ * dropped before that, the receipt names it. */
 static enum kl_rc note_storage(struct erase *x, const char *id, struct kl_err *err) {
     struct kl_slice known = x->record.outstanding;
     if (list_has(known, kl_slice_str(id))) {
@@ -195,7 +202,7 @@ static enum kl_rc count_segment(struct erase *x, struct kl_slice key, struct kl_
     return with_segment(x, key, value, count_file, err);
 }
 
-/* Tables of which the user has entries of indexes or files, one after the other. */
+/* Calls `visit` for each table in which the user has index entries or file records. */
 static enum kl_rc each_indexed_table(
     struct erase *x, enum kl_rc (*visit)(struct erase *x, uint32_t table, struct kl_err *err), struct kl_err *err) {
     struct kl_key scope, next;
@@ -251,6 +258,8 @@ static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
+/* Counts the user's rows, files and exports, and commits the totals and their digest to the erasure record. Does
+ * nothing if an earlier run has already counted them. */
 static enum kl_rc count_all(struct erase *x, struct kl_err *err) {
     if (x->record.state != KL__ERASURE_ASKED) {
         return KL_OK;
@@ -268,7 +277,7 @@ static enum kl_rc count_all(struct erase *x, struct kl_err *err) {
     return run_step(x, KL_SHARD_META, apply_record, NULL, err);
 }
 
-/* ---- 3: the hot store ---- */
+/* ---- step 3: hot store ---- */
 
 static enum kl_rc apply_garbage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl_segment *segment = KL_CONTAINER_OF(c, struct step, awaited.cmd)->segment;
@@ -297,7 +306,8 @@ static enum kl_rc apply_forget_usage(struct kl__cmd *c, struct kl__writer *w, st
     return KL_OK;
 }
 
-/* An index that is being built may have put entries for rows that it still saw: hence twice. */
+/* Adds the user's files to the garbage list and deletes all of the user's keys. The keys are deleted twice, because a
+ * concurrent index build may have added entries for rows that it could still see. */
 static enum kl_rc remove_keys(struct erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
@@ -329,8 +339,10 @@ static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
     return rc;
 }
 
-/* ---- 4: the account ---- */
+/* ---- step 4: account ---- */
 
+/* Replaces the user's record with a minimal one without personal data, and deletes the user's email tokens, agent
+ * tokens and sessions. Runs on the metadata writer thread. */
 static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
     struct kl_user old;
@@ -345,14 +357,14 @@ static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl_
         .updated_us = old.updated_us,
         .deleted_us = old.deleted_us,
         .token_epoch = old.token_epoch,
-        .storage_id = old.storage_id}; /* where files may still be */
+        .storage_id = old.storage_id}; /* this storage may still have files of the user */
     kl_user_put(s->batch, &bare);
     KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, &old, &c->err));
     KL_TRY(kl_agent_tokens_forget(s->batch, old.id, &c->err));
     return kl_logins_forget(x->engine->o.tokens, s->batch, old.id, &c->err);
 }
 
-/* ---- 6: files ---- */
+/* ---- step 6: files ---- */
 
 struct copies {
     struct kl_engine *engine;
@@ -372,7 +384,7 @@ static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, str
     struct kl_err ignored;
     KL_TRY(check_stop(x, err));
     enum kl_rc rc = kl__garbage_clear(x->engine, s->id, READERS_MS, err);
-    if (rc != KL_OK) { /* what is here goes all the same */
+    if (rc != KL_OK) { /* remove the locally cached copies even so */
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
     x->garbage_stays = x->garbage_stays || rc == KL_E_CLUSTER_UNAVAILABLE;
@@ -385,7 +397,7 @@ static void name_storage(struct kl_buf *list, struct kl_slice id) {
     kl_buf_slice(list, id);
 }
 
-/* Adds outstanding storages that have been dropped since: their files stay where they are. */
+/* Appends to `list` the outstanding storages that have since been dropped, whose files can no longer be removed. */
 static void name_dropped(const struct erase *x, struct kl_buf *list) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_slice rest = x->record.outstanding;
@@ -398,7 +410,8 @@ static void name_dropped(const struct erase *x, struct kl_buf *list) {
     kl_cat_release(cat);
 }
 
-/* Folders first: they do not keep others waiting. */
+/* Removes the user's files from every storage, appends the storages that fail to `left`, and returns the first error.
+ * Filesystem storages come first, because they cannot delay the others. */
 static enum kl_rc empty_storages(struct erase *x, const struct kl_cat *cat, struct kl_buf *left, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (int remote = 0; remote < 2; remote++) {
@@ -427,9 +440,10 @@ static enum kl_rc note_left(struct erase *x, const struct kl_buf *left, struct k
     return rc;
 }
 
-/* ---- 7: members ---- */
+/* ---- step 7: cluster nodes ---- */
 
-/* Adds those that are not done to `left`. A log keeps its last entry: the record makes a harmless one. */
+/* Runs both erasure steps on every node, and appends the nodes that have not finished to `left`. A log always keeps its
+ * last entry, so the erasure record is committed before each attempt to provide a harmless last entry. */
 static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
     struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
     size_t storages = left->len;
@@ -444,6 +458,8 @@ static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_
     return rc == KL_OK && x->garbage_stays ? kl_fail(err, KL_E_IO, "a server was away while files were removed") : rc;
 }
 
+/* Runs steps 6 and 7, and stores the storages and nodes that are still outstanding in the erasure record. Returns the
+ * first error. */
 static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_buf left = {0};
@@ -464,7 +480,7 @@ static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- running the job ---- */
 
 static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     kl__query_kill_user(x->engine->queries, x->scope.user);
@@ -474,6 +490,7 @@ static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     return wait_for_export(x, err);
 }
 
+/* Runs steps 2 to 5 on this node. */
 static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
@@ -486,8 +503,9 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
     KL_TRY(run_step(x, KL_SHARD_META, apply_bare, NULL, err));
     KL_TRY(kl__audit_forget(x->engine, x->scope.user, err));
     KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
-    kl__open_end_user(x->engine, x->scope.user, true); /* once more: requests had some of them before */
-    kl__erasure_drop_caches(x->engine, x->scope.user); /* nobody is left who could have filled them again */
+    /* repeated, because some transactions were still in use by requests the first time */
+    kl__open_end_user(x->engine, x->scope.user, true);
+    kl__erasure_drop_caches(x->engine, x->scope.user); /* no request remains that could repopulate the caches */
     kl__job_progress(x->job, 0.7);
     return KL_OK;
 }
@@ -500,7 +518,8 @@ static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
     if (x->record.files == 0 || x->engine->cluster != NULL) {
         return KL_OK;
     }
-    /* The path of an upload has its name, and stood in the list of garbage until now. */
+    /* The path of an uploaded file contains the file's name and was in the garbage list until now, so scrub the store
+     * again. */
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);
@@ -521,6 +540,8 @@ static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
     return shared;
 }
 
+/* Runs a user_cleanup job: reads its erasure record, performs the remaining steps, and sets the job's result
+ * message. */
 static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct erase x = {.engine = e, .job = job};
     kl_arena_init(&x.arena, RECORD_BYTES);

@@ -1,14 +1,14 @@
-/* An erasure at every member of a cluster. The log brings the deletions; the leader's job then has each member, and
- * itself, take two steps that each may be taken again:
+/* Runs an erasure on every node of a cluster. The deletions themselves are replicated through the log. The leader's job
+ * then has each node, including the leader, run two idempotent steps:
  *
- *   store   the user's requests end; caches, graphs of vector indexes, exports and the user's folders go; the store
- *           writes anew what held the rows
- *   log     the store is written out, so that the files of the cluster's log that held the rows can go, and checkpoints
+ *   store   Ends the user's requests, removes the user's cache entries, vector index graphs, exports and
+ *           directories, and rewrites the store's files that contained the rows.
+ *   log     Flushes the store, so that the log files and checkpoints that contained the rows can be removed.
  *
- * The second step waits until all have taken the first: a log that is cut while a member is away would cost that member
- * a checkpoint of the whole store, and the rows are on its disk anyway.
+ * The second step starts only after all nodes have finished the first. Compacting the log while a node is offline would
+ * force a snapshot transfer of the whole store to that node, and the rows would still be on its disk anyway.
  *
- *   question "erasure/"   step u8 | last entry that held anything u64 le | entry to wait for u64 le | user */
+ *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | user */
 #include "engine/jobs/running.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
@@ -23,9 +23,10 @@
 #define SERVER "server "
 #define WAITS "The erasure waits for "
 
-/* ---- at each member ---- */
+/* ---- on every node ---- */
 
-/* The question of a deposed leader may be about a name that is another user's by now. */
+/* Returns KL_E_NOT_FOUND unless the user is currently being erased. A request from a deposed leader may name a user id
+ * that has since been reused. */
 static enum kl_rc check_under_way(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is under way");
 }
@@ -34,7 +35,8 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
     kl__archive_drop_copy(ctx, storage_id, path);
 }
 
-/* Remote storages are the leader's to empty. */
+/* Removes the user's files from all filesystem storages and returns the first error. The leader handles remote
+ * storages. */
 static enum kl_rc empty_folders(
     struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
     const struct kl_until until = {.cancelled = stop};
@@ -52,7 +54,8 @@ static enum kl_rc empty_folders(
     return rc;
 }
 
-/* The folders come last: one whose disk is away keeps nothing else waiting. */
+/* Runs the store step on this node. Filesystem storages are handled last, so that an unavailable disk does not delay
+ * the other work. */
 static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     const struct kl_scope user = {kl_shard_of_user(q->user, e->user_shards), KL_SCOPE_USER, q->user};
     struct kl_key prefix;
@@ -61,7 +64,7 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     kl__open_end_user(e, q->user, true);
     KL_TRY(kl__exports_remove(e, q->user, err));
     KL_TRY(kl_store_scrub(e->o.store, kl_key_view(&prefix), q->stop, err));
-    kl__erasure_drop_caches(e, q->user); /* nobody is left who could fill them again */
+    kl__erasure_drop_caches(e, q->user); /* no request remains that could repopulate the caches */
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
     kl_cluster_scrub_begin(e->cluster, q->index);
     KL_TRY(check_under_way(e, q, err));
@@ -84,6 +87,8 @@ static enum kl_rc take_step(
     return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
 }
 
+/* Handles the leader's request to run an erasure step: decodes and validates the request, and runs the step on this
+ * node. Blocks. */
 static enum kl_rc answer_step(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -109,7 +114,7 @@ void kl__erasures_serve(struct kl_engine *e) {
     kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .answer = answer_step, .ctx = e});
 }
 
-/* ---- at the leader ---- */
+/* ---- on the leader ---- */
 
 static void name_server(struct kl_buf *list, unsigned node) {
     kl_buf_printf(list, "%s" SERVER "%u", list->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
@@ -172,14 +177,15 @@ bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x) {
     return waits;
 }
 
-/* ---- members that are back ---- */
+/* ---- retrying after nodes have reconnected ---- */
 
 static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
     (void)ctx;
     return job->status == KL__JOB_FAILED && strncmp(job->error, WAITS, strlen(WAITS)) == 0 ? KL_E_END : KL_OK;
 }
 
-/* While some are still away, the sweep of every ten minutes serves those that are back. */
+/* This retries only when all nodes are online. While some are still offline, the sweep that runs every ten minutes
+ * handles those that have reconnected. */
 void kl__erasures_look(struct kl_engine *e) {
     struct kl__peers p;
     struct kl_err ignored;

@@ -1,8 +1,10 @@
-/* Records of erasures.
+/* Stores erasure records, and requests the erasure of dropped users when their grace period ends.
  *
- * Key: KL_META_ERASURE u8 | user id, 0 | requested at, microseconds u64 be.
- * Value: version u8 (1) | state u8 | job u64 | done at i64 | rows u64 | files u64 | bytes u64 | digest, 32 bytes | s
- * outstanding, when there is any; integers little-endian, `s` a LEB128 length and bytes. */
+ *   key     KL_META_ERASURE u8 | user id, 0 | time of the request in microseconds u64 be
+ *   value   version u8 (1) | state u8 | job u64 | done at i64 | rows u64 | files u64 | bytes u64 | digest, 32 bytes
+ *           | s outstanding, omitted if empty
+ *
+ * Integers in the value are little-endian, and `s` is a LEB128 length followed by the bytes. */
 #include "engine/jobs/running.h"
 #include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
@@ -67,10 +69,11 @@ void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x) {
     kl_buf_deinit(&rec);
 }
 
-/* The texts borrow from both. */
+/* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */
 static enum kl_rc decode_record(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err) {
     struct kl_reader k, v;
-    size_t user = key.len > 10 ? key.len - 10 : 0; /* without kind, NUL and time */
+    /* length of the user id: the key without the kind byte, the NUL and the timestamp */
+    size_t user = key.len > 10 ? key.len - 10 : 0;
     kl_reader_init(&k, kl_slice_from(key, user + 2));
     kl_reader_init(&v, rec);
     *ret = (struct kl__erasure){.user = kl_slice(key.ptr + 1, user), .requested_us = (int64_t)kl_read_be64(&k)};
@@ -107,7 +110,8 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
 enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__erasure x;
     KL_TRY(decode_record(key, value, &x, err));
-    if (x.state != KL__ERASURE_DONE || kl__is_erased(e, x.user)) { /* the next user of that name must see none */
+    if (x.state != KL__ERASURE_DONE || kl__is_erased(e, x.user)) {
+        /* a later user with the same id must not see the old STREAM rows */
         kl__streams_drop_user(e->shards[kl_shard_of_user(x.user, e->user_shards)].streams, x.user);
         kl__relay_again(e);
     }
@@ -125,7 +129,7 @@ bool kl__was_erased(struct kl_engine *e, struct kl_slice user) {
     return found;
 }
 
-/* ---- the job's subject: "<requested at> <user>" ---- */
+/* ---- job subject: "<time of the request> <user>" ---- */
 
 enum kl_rc kl__erasure_read(
     struct kl_engine *e, const char *subject, struct kl_arena *arena, struct kl__erasure *ret, struct kl_err *err) {
@@ -148,7 +152,7 @@ enum kl_rc kl__erasure_read(
     return rc;
 }
 
-/* The job has removed everything but these two records. On the metadata writer. */
+/* At this point, the job has removed everything except the user's record and the erasure record. */
 void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job) {
     struct kl__erasure x;
     struct kl_err err;
@@ -163,7 +167,7 @@ void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struc
     kl__erased_set(e, x.user, false);
 }
 
-/* ---- asking for one ---- */
+/* ---- requesting an erasure ---- */
 
 void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES]) {
     snprintf(ret, KL__JOB_ID_BYTES, "UC-%012" PRIx64, x->job & 0xffffffffffff);
@@ -190,7 +194,8 @@ static enum kl_rc find_under_way(void *ctx, const struct kl__erasure *x) {
     return x->state != KL__ERASURE_DONE && kl_slice_eq(x->user, kl_slice(r->user, r->len)) ? KL_E_END : KL_OK;
 }
 
-/* On the writer: a commit that turns out to be done comes before this, or marks the user again. */
+/* Unblocks the user's writes unless the store has an unfinished erasure for the user. Runs on the metadata writer
+ * thread, so a commit that did succeed either precedes this call or blocks the user again afterward. */
 static void run_reread(struct kl_shard_call *call) {
     struct reread *r = KL_CONTAINER_OF(call, struct reread, call);
     struct kl_err ignored;
@@ -241,7 +246,7 @@ static enum kl_rc go_on(void *ctx, const struct kl__erasure *x) {
 
 enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err) { return kl__erasures_each(e, go_on, e, err); }
 
-/* ---- the grace period ---- */
+/* ---- grace period ---- */
 
 struct due {
     struct kl__awaited awaited;
@@ -266,7 +271,8 @@ static enum kl_rc note_due(void *ctx, const struct kl_user *u) {
     return KL_OK;
 }
 
-/* Looked at again: somebody may have restored the user meanwhile. */
+/* Requests an erasure for each collected user. Checks each user again, because the account may have been restored since
+ * the scan. */
 static enum kl_rc apply_due(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct due *d = KL_CONTAINER_OF(c, struct due, awaited.cmd);
     for (size_t i = 0; i < d->n; i++) {
@@ -282,7 +288,8 @@ static enum kl_rc apply_due(struct kl__cmd *c, struct kl__writer *w, struct kl__
 void kl__erasures_sweep(struct kl_engine *e) {
     struct due d = {.engine = e, .before_us = kl_clock_wall_us() - e->o.deletion_grace_days * KL_US_PER_DAY};
     struct kl_err err;
-    kl__erased_forget(e, kl__running_oldest(e->queries)); /* no request is left that began before */
+    /* discard the erasures that finished before the oldest running request began */
+    kl__erased_forget(e, kl__running_oldest(e->queries));
     kl_err_clear(&err);
     kl_arena_init(&d.arena, (size_t)64 << 20);
     enum kl_rc rc = kl_user_each(e->o.store, note_due, &d, &err);

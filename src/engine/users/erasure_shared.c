@@ -1,15 +1,18 @@
-/* An erasure in SHARED tables: the rows whose OWNER_COLUMN names the user, and the files that he has uploaded. On the
- * thread of the job. What is left to do stands in the tables themselves, so it may be begun anew at any point.
+/* Erases a user from SHARED tables: the rows whose OWNER_COLUMN names the user, and the files that the user has
+ * uploaded. Runs on the job's thread. The remaining work is derived from the tables themselves, so the erasure can
+ * restart at any point.
  *
- *   1  rows         the table is read, and his rows are deleted or lose their owner, a few in each commit. That is the
- *                   code of DELETE and UPDATE, beside the writer: live queries and topics hear of it as of any write.
- *                   Again, until none is found, since others may have changed one meanwhile
- *   2  tombstones   hold the rows as they were, and go at once unless they are archived. Before that the table's
- *                   horizon rises: a subscriber that has missed one gets a full snapshot (archive/retention.c)
- *   3  history      loses the versions that the user owned, all earlier versions of the rows that step 1 has changed
- *                   (also through foreign keys, with their tombstones), and the user's name (history/sweep.c). Step 1
- *                   records no history
- *   4  files        dml/file_forget.c */
+ *   1  rows         The table is scanned, and the user's rows are deleted or have their owner set to NULL, in small
+ *                   commits. This uses the DELETE and UPDATE code with optimistic execution, so live queries and
+ *                   topics are notified as for any write. The scan repeats until it finds no rows, because other
+ *                   transactions may have changed some concurrently.
+ *   2  tombstones   Tombstones contain the old row values, so they are removed immediately unless they are archived.
+ *                   The table's horizon is raised first, so that a subscriber that has missed a tombstone gets a full
+ *                   snapshot (archive/retention.c).
+ *   3  history      The versions that the user owned, all earlier versions of the rows changed in step 1 (including
+ *                   changes through foreign keys, with their tombstones), and the user's name are removed from the
+ *                   history (history/sweep.c). Step 1 itself records no history.
+ *   4  files        See dml/file_forget.c. */
 #include "engine/archive/archive.h"
 #include "engine/history/history.h"
 #include "engine/txn/txn.h"
@@ -18,20 +21,21 @@
 #include <stdlib.h>
 
 #define ROWS_AT_ONCE 200
-#define FOUND_MAX 1000000 /* of one reading; the next one finds the others */
-#define FRUITLESS_MAX 8   /* readings after which there are no fewer */
+#define FOUND_MAX 1000000 /* maximum rows collected per scan; the next scan finds the rest */
+#define FRUITLESS_MAX 8   /* maximum number of scans that make no progress */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct seqs {
-    int64_t *at; /* ascending */
+    int64_t *at; /* _seq values in ascending order */
     size_t n, cap;
 };
 struct erasing {
     struct kl_engine *engine;
     struct kl_slice user;
-    const struct kl_map *only; /* ids of the tables to visit; NULL: all */
+    const struct kl_map *only; /* ids of the tables to process, or NULL for all tables */
     uint32_t table_id;
-    struct kl_table *table; /* of the last reading; counted; NULL: it has nothing of his to lose */
+    /* counted reference to the table as of the latest scan; NULL if the table no longer exists */
+    struct kl_table *table;
     struct kl_session session;
     struct kl__context ctx;
     struct kl_arena arena;
@@ -45,8 +49,10 @@ bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_a
     return col >= 0 && kl_val_cast(&name, t->cols[col].type, KL_CAST_EXPLICIT, arena, ret, NULL) == KL_OK;
 }
 
-/* ---- finding them ---- */
+/* ---- finding the user's rows ---- */
 
+/* Collects the _seq values of the rows that belong to `owner` in x->live, and those of their tombstones in x->deleted.
+ * Returns KL_E_END at the end of the source, or KL_OK after FOUND_MAX live rows. */
 static enum kl_rc note_rows(
     struct erasing *x, struct kl_source *source, const struct kl_val *owner, struct kl_err *err) {
     const struct kl_arena_mark mark = kl_arena_mark(&x->arena);
@@ -64,6 +70,8 @@ static enum kl_rc note_rows(
     return KL_OK;
 }
 
+/* Scans the table at the snapshot for the user's rows and tombstones. Does nothing if the table was dropped, its
+ * ON_ERASE option keeps the rows, or the user cannot own rows in it. */
 static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_source *source;
     struct kl_val owner;
@@ -91,13 +99,14 @@ static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
     x->live.n = x->deleted.n = 0;
     kl_arena_reset(&x->arena);
     kl_table_unref(x->table);
-    x->table = kl_catalog_table(x->engine->o.catalog, x->table_id); /* after the snapshot: it knows all rows there */
+    /* fetched after the snapshot, so that its schema covers every row in the snapshot */
+    x->table = kl_catalog_table(x->engine->o.catalog, x->table_id);
     enum kl_rc rc = read_table(x, snap, err);
     kl_snapshot_release(x->engine->o.store, snap);
     return rc;
 }
 
-/* ---- 1: rows ---- */
+/* ---- step 1: rows ---- */
 
 struct commit {
     struct kl__txn_command command;
@@ -118,6 +127,7 @@ static void commit_done(struct kl_task *t) {
     kl__wait_done(&KL_CONTAINER_OF(c, struct commit, command.cmd)->wait);
 }
 
+/* Submits the workspace to the shared shard's writer thread, waits for the commit, and returns its result. */
 static enum kl_rc commit_workspace(struct kl_engine *e, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn_shard shard = {.shard = kl__shard(e, KL_SHARD_SHARED)};
     struct commit c = {.ws = ws,
@@ -149,7 +159,8 @@ static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct k
     return commit_workspace(x->engine, ws, err);
 }
 
-/* As if a query inside the statement had chosen them: _seq, and for an UPDATE the new owner. */
+/* Sends the rows to the sink as if a query inside the statement had selected them. Each row has the _seq and, for an
+ * UPDATE, the new owner (NULL). */
 static enum kl_rc give_rows(
     const struct erasing *x, const int64_t *seqs, size_t n, struct kl_sink *to, struct kl_err *err) {
     const struct kl_type type = x->table->cols[kl_table_owner_col(x->table)].type;
@@ -163,7 +174,7 @@ static enum kl_rc give_rows(
     return KL_OK;
 }
 
-/* One commit. Rows that are gone meanwhile are passed over. */
+/* Deletes or updates the given rows in one commit. Rows that no longer exist are skipped. */
 static enum kl_rc write_some(
     struct erasing *x, const struct kl_bound *b, const int64_t *seqs, size_t n, struct kl_err *err) {
     struct kl__write write = {.ctx = &x->ctx, .bound = b, .given = kl__rows_new(NULL), .unseen_seq = INT64_MAX};
@@ -180,7 +191,8 @@ static enum kl_rc write_some(
     return rc;
 }
 
-/* KL_E_STALE_PLAN: the table is not as it was read. */
+/* Binds the DELETE or UPDATE statement that implements the table's ON_ERASE option. Returns KL_E_STALE_PLAN if the
+ * table was altered or dropped since the scan. */
 static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_table *t = x->table;
     const struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(x->engine->o.catalog), .session = &x->session};
@@ -196,7 +208,8 @@ static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_
     return rc;
 }
 
-/* Those that others were quicker at stay for the next reading. */
+/* Deletes or updates the collected rows in chunks. A chunk that conflicts with another write is left for the next
+ * scan. */
 static enum kl_rc write_rows(struct erasing *x, struct kl_err *err) {
     struct kl_bound b = {0};
     enum kl_rc rc = bind_write(x, &b, err);
@@ -208,7 +221,7 @@ static enum kl_rc write_rows(struct erasing *x, struct kl_err *err) {
     return rc == KL_E_STALE_PLAN ? KL_OK : rc;
 }
 
-/* ---- 2: tombstones ---- */
+/* ---- step 2: tombstones ---- */
 
 struct step {
     struct kl__awaited awaited;
@@ -250,7 +263,7 @@ static enum kl_rc remove_tombstones(
     return KL_OK;
 }
 
-/* ---- 3: history ---- */
+/* ---- step 3: history ---- */
 
 static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
     struct kl_engine *e = x->engine;
@@ -265,7 +278,7 @@ static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- processing all tables ---- */
 
 static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     size_t before = SIZE_MAX;
@@ -292,7 +305,8 @@ static enum kl_rc erase_files(struct erasing *x, const struct kl_table *t, struc
     return t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->user, err) : KL_OK;
 }
 
-/* Runs a step for every table, even if it fails for one. Returns the first error, which may be the given `rc`. */
+/* Runs a step for every table, even if it fails for some. Returns `rc` if that is already an error, and otherwise the
+ * first error of a step. */
 static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
     enum kl_rc (*step)(struct erasing *x, const struct kl_table *t, struct kl_err *err), enum kl_rc rc,
     struct kl_err *err) {

@@ -1,4 +1,4 @@
-/* The files of exports: their names, finding and removing them. */
+/* Names, lists, requests, looks up and removes export files. */
 #include "engine/scan/storages.h"
 #include "engine/users/export_files.h"
 #include "engine/shard/peers.h"
@@ -30,7 +30,7 @@ bool kl__export_read_name(const char *name, struct kl__export_file *ret) {
     return ret->created_us != 0;
 }
 
-/* The user's folder, as a C string. */
+/* Appends the path of the user's export directory to `out`, as a C string. */
 static enum kl_rc folder_of(struct kl_engine *e, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
     kl_buf_printf(out, "%s/", e->o.exports_dir);
     kl__archive_put_user(user, out);
@@ -68,7 +68,7 @@ enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__expor
     return rc;
 }
 
-/* ---- everybody's ---- */
+/* ---- exports of all users ---- */
 
 typedef enum kl_rc visit_folder(void *ctx, const char *name);
 
@@ -92,7 +92,7 @@ struct every {
     void *ctx;
 };
 
-/* kl__archive_put_user turned round. */
+/* Decodes a directory name into a user id, reversing kl__archive_put_user, and visits that user's exports. */
 static enum kl_rc visit_user(void *ctx, const char *name) {
     const struct every *all = ctx;
     char user[NAME_MAX + 1];
@@ -110,7 +110,7 @@ enum kl_rc kl__exports_of_all(struct kl_engine *e, kl__export_visit *visit, void
     return each_folder(e, visit_user, &all);
 }
 
-/* ---- asking for one ---- */
+/* ---- requesting an export ---- */
 
 static enum kl_rc made_today(void *ctx, const struct kl__export_file *f) {
     return strncmp(ctx, f->stamp, 8) == 0 ? KL_E_EXISTS : KL_OK;
@@ -168,9 +168,10 @@ enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err
     return kl_file_sync_name(folder, err);
 }
 
-/* ---- reading one ---- */
+/* ---- looking up an export ---- */
 
-#define ELECTION_MS 5000 /* a missing export is asked for so long: no member hands one out while there is no leader */
+/* how long to retry fetching a missing export, because nodes serve none while there is no leader */
+#define ELECTION_MS 5000
 
 struct wanted {
     const char *stamp;
@@ -209,7 +210,7 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
     return found && !out->failed ? KL_OK : KL_E_NOT_FOUND;
 }
 
-/* ---- removing them ---- */
+/* ---- removing exports ---- */
 
 enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
     struct kl_buf folder = {0};
@@ -231,7 +232,7 @@ static void remove_old(const char *path, const struct kl__export_file *f, int64_
     }
 }
 
-/* The folder of a user without exports goes too. */
+/* Removes the expired exports in one user's directory, and then the directory itself if it is empty. */
 static enum kl_rc sweep_folder(void *ctx, const char *name) {
     const struct kl_engine *e = ctx;
     int64_t before_us = kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;

@@ -1,15 +1,16 @@
-/* EXPORT USER DATA: what a user owns, as one zip file to download.
+/* EXPORT USER DATA, which packs all data that a user owns into one zip file for download.
  *
  *   <exports>/<user>/<YYYYMMDD-HHMMSS>.<job id>.zip
  *
- * The files are the only record of exports that are done: one appears there when it is whole. Clients call it
- * export-<user>-<YYYYMMDD-HHMMSS>. Everything here may block: for pool threads and jobs. export_job.c writes them. */
+ * These files are the only record of finished exports, and a file appears under its name only when it is complete.
+ * Clients refer to an export as export-<user>-<YYYYMMDD-HHMMSS>. export_job.c writes the files. All functions may
+ * block, so call them only from pool threads and jobs. */
 #ifndef KL_ENGINE_USERS_EXPORT_FILES_H
 #define KL_ENGINE_USERS_EXPORT_FILES_H
 
 #include "engine/jobs/jobs.h"
 
-#define KL__EXPORT_STAMP_LEN 15 /* of its time: 20260131-235959 */
+#define KL__EXPORT_STAMP_LEN 15 /* length of an export's timestamp, such as 20260131-235959 */
 
 struct kl__export_file {
     struct kl_slice user;
@@ -19,35 +20,44 @@ struct kl__export_file {
     uint64_t bytes;
     const char *path;
 };
-/* Stops at the first code that is not KL_OK. What it is given is gone after the call. */
+/* Callback for iterating over exports. A result other than KL_OK stops the iteration. `f` is valid only during the
+ * call. */
 typedef enum kl_rc kl__export_visit(void *ctx, const struct kl__export_file *f);
-/* Newest last. */
+/* Calls `visit` for each export of the user, oldest first. Returns the first result other than KL_OK. */
 enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx);
+/* Calls `visit` for each export of every user. Returns the first result other than KL_OK. */
 enum kl_rc kl__exports_of_all(struct kl_engine *e, kl__export_visit *visit, void *ctx);
 
-/* Queues the job. KL_E_EXISTS: the user has had one today, or it is under way. */
+/* Queues an export job for the user and returns its id in ret_id. Returns KL_E_EXISTS if the user already has an export
+ * from today (UTC), or one is in progress. */
 enum kl_rc kl__export_submit(
     struct kl_engine *e, struct kl_slice user, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 extern const struct kl__job_kind kl__export_kind;
-/* Key of a user's jobs: one at a time. */
+/* Prefix of an export job's key. The user id follows, so each user can have only one such job at a time. */
 #define KL__EXPORT_KEY "export:"
-/* Fills in stamp, job and created_us. False: it is no name of an export's file. */
+/* Parses an export's file name into the stamp, job and created_us fields of *ret. Returns false if the name does not
+ * have that form. */
 bool kl__export_read_name(const char *name, struct kl__export_file *ret);
-char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name); /* its path; to be freed */
-/* A whole file of the temporary folder takes that place, durably. */
+/* Returns the path of the user's export file with this name. The caller frees the result. */
+char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name);
+/* Moves a complete file from the temporary directory to `path`, and syncs the directories so that the move is
+ * durable. */
 enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err);
 
 /* ---- in a cluster (export_replicas.c) ---- */
-void kl__exports_serve(struct kl_engine *e); /* the other ends of these calls; once */
-/* All members that answer take the new export. KL_E_IO: they are no majority. Alone: KL_OK. */
+/* Registers the handlers that let other nodes list, download and replicate exports. Call it once. */
+void kl__exports_serve(struct kl_engine *e);
+/* Has every reachable node copy a new export from this one. Returns KL_E_IO if the export does not reach a quorum.
+ * Without a cluster, does nothing and returns KL_OK. */
 enum kl_rc kl__export_spread(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err);
-/* Fetches the exports of a user (empty: of all) that other members have and this one lacks. False: try again. */
+/* Fetches the exports of `user`, or of all users if `user` is empty, that other nodes have and this node lacks. Returns
+ * false if some may still be missing, so the caller should retry. */
 bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user);
 
-/* Removes those that are older than they are kept. */
+/* Removes the exports that are older than the retention period. */
 void kl__exports_sweep(struct kl_engine *e);
-/* Removes all of a user's. */
+/* Removes all exports of a user from this node. */
 enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
 
 #endif

@@ -1,19 +1,19 @@
-/* Writing an export: every row that a user has in USER tables, and in SHARED ones by their OWNER_COLUMN, as it was at
- * one moment.
+/* Writes an export: all of a user's rows in USER tables, and the rows in SHARED tables whose OWNER_COLUMN names the
+ * user, read from one snapshot. The zip file contains:
  *
- *   <namespace>.<table>.jsonl     one JSON object a row
+ *   <namespace>.<table>.jsonl     one JSON object per row
  *   <namespace>.<table>.parquet   the same rows with their types
- *   files/<namespace>.<table>/..  the files that its rows name: <id>-<name>
+ *   files/<namespace>.<table>/..  the files that the rows reference, named <id>-<name>
  *   system.calls.jsonl            the calls of the user's agents, if there are any
- *   system.changes.jsonl          the user's changes that the history has, without their rows
+ *   system.changes.jsonl          the user's changes in the history, without their rows
  *   system.topic_queries.jsonl    the user's standing queries, if there are any
  *   streams/<number>.<kind>       the content of a durable stream: json, txt or bin
- *   manifest.json                 tables, columns, numbers of rows, paths of the streams, the moment
+ *   manifest.json                 tables, columns, row counts, stream paths and the time of the export
  *
- * DuckDB pulls the rows of a table to make the Parquet file, in the temporary folder; on their way they go into the
- * archive as JSON. So each row is read once, and memory does not grow with their number. A table without rows is in the
- * manifest only. The whole archive takes its place when it is done: a crash leaves nothing but a temporary file, and
- * the job starts over. */
+ * DuckDB pulls each table's rows to write the Parquet file in the temporary directory, and each row is added to the zip
+ * file as JSON while it is being pulled. Each row is therefore read once, and memory use does not grow with the number
+ * of rows. An empty table appears only in the manifest. The zip file is moved into place only when it is complete, so a
+ * crash leaves only a temporary file, and the job starts over. */
 #include "engine/agents/call_log.h"
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
@@ -26,11 +26,12 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define ROW_ARENA_BYTES ((size_t)256 << 20) /* values of one row that are no part of its bytes */
-#define LOOK_EVERY 256                      /* rows between looks whether to stop */
+/* memory limit for the decoded values of one row that do not point into its stored bytes */
+#define ROW_ARENA_BYTES ((size_t)256 << 20)
+#define LOOK_EVERY 256 /* rows between two checks for cancellation */
 
 struct export {
-    struct kl_source source; /* of DuckDB: rows on their way */
+    struct kl_source source; /* the row source that DuckDB reads from */
     struct kl_engine *engine;
     struct kl__job *job;
     struct kl_slice user;
@@ -40,24 +41,26 @@ struct export {
     struct kl_duck *duck;
     char zip_path[KL__SEGMENT_PATH_BYTES], parquet_path[KL__SEGMENT_PATH_BYTES];
     struct kl_buf manifest, line;
-    uint64_t tables, rows; /* with rows; of all */
-    /* the table under way */
+    uint64_t tables, rows; /* number of nonempty tables, and total number of rows */
+    /* state of the table being exported */
     const struct kl_table *table;
     struct kl_source *from;
     struct kl_arena arena;
     uint64_t n, n_read;
-    /* a SHARED one */
-    int owner_col; /* else -1 */
+    /* state used only for a SHARED table */
+    int owner_col; /* index of the owner column, or -1 if the table has none */
     struct kl_val owner;
-    struct kl_map files; /* that his rows name: bytes of an id -> anything */
+    struct kl_map files; /* set of the files that the user's rows reference, keyed by the bytes of the file id */
 };
 
 /* ---- rows as JSON ---- */
 
-/* For people and other programs: times and exact numbers as text, JSON as it is. */
+/* Appends a value as JSON that is easy for people and other programs to read: times and exact numbers become strings,
+ * and JSON values are embedded directly. `text` is a scratch buffer. */
 static void put_value(const struct kl_val *v, struct kl_buf *line, struct kl_buf *text) {
     if (!v->null && v->type == KL_T_JSON) {
-        for (size_t i = 0; i < v->len; i++) { /* a line break can only stand between its parts */
+        for (size_t i = 0; i < v->len; i++) {
+            /* in JSON, a line break can occur only between tokens, so a space can replace it */
             kl_buf_putc(line, v->s[i] == '\n' || v->s[i] == '\r' ? ' ' : v->s[i]);
         }
     } else if (!v->null && (kl_type_is_temporal(v->type) || v->type == KL_T_BYTES)) {
@@ -97,6 +100,7 @@ static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_e
     return KL_OK;
 }
 
+/* Appends a row to the current table's .jsonl entry as a JSON object. The first row starts the entry. */
 static enum kl_rc write_line(void *ctx, const struct kl_val *row, struct kl_err *err) {
     struct export *x = ctx;
     if (x->n++ == 0) {
@@ -149,6 +153,8 @@ static enum kl_rc no_row(struct kl_sink *s, const struct kl_val *vals, struct kl
 static void no_end(struct kl_sink *s, uint64_t rows) {}
 static void no_message(struct kl_sink *s, uint64_t rows, struct kl_slice message) {}
 
+/* Has DuckDB write the current table's rows to the temporary Parquet file. Pulling the rows also writes them to the
+ * .jsonl entry. */
 static enum kl_rc copy_rows(struct export *x, struct kl_err *err) {
     struct kl_sink nowhere = {no_begin, no_row, no_end, no_message};
     struct kl_sink_col *cols = kl_xcalloc(x->table->n_cols + 1, sizeof(*cols));
@@ -175,8 +181,9 @@ static enum kl_rc copy_rows(struct export *x, struct kl_err *err) {
     return rc;
 }
 
-/* ---- a table ---- */
+/* ---- tables ---- */
 
+/* Appends the current table's name, row count and columns to the manifest. */
 static void describe_export(struct export *x) {
     const struct kl_table *t = x->table;
     struct kl_buf type = {0};
@@ -206,6 +213,7 @@ static enum kl_rc add_parquet(struct export *x, struct kl_err *err) {
     return rc;
 }
 
+/* Opens a scan of the table's hot and archived rows at the snapshot, and writes the user's rows as JSON and Parquet. */
 static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err *err) {
     int16_t *slots = kl_xcalloc(t->n_cols + 1u, sizeof(*slots));
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -229,7 +237,7 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
     return rc;
 }
 
-/* KL_E_NOT_FOUND: the user has no rows there. */
+/* Returns KL_OK if the table's partition for the user has hot or archived rows, and otherwise KL_E_NOT_FOUND. */
 static enum kl_rc has_rows(const struct export *x, const struct kl_table *t, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, x->user, x->engine->user_shards);
     struct kl_key prefix;
@@ -240,6 +248,8 @@ static enum kl_rc has_rows(const struct export *x, const struct kl_table *t, str
     return rc == KL_E_NOT_FOUND ? kl_store_has(x->engine->o.store, &o, err) : rc;
 }
 
+/* Adds a table's .jsonl and .parquet entries to the zip file if the user has rows in it, and lists the table in the
+ * manifest. */
 static enum kl_rc export_table(struct export *x, struct kl_table *t, struct kl_err *err) {
     x->table = t;
     x->n = 0;
@@ -262,9 +272,11 @@ static enum kl_rc export_table(struct export *x, struct kl_table *t, struct kl_e
 
 /* ---- files of FILE columns ---- */
 
-#define NAME_BYTES 230 /* of a file, so that with its id a file system takes it */
+/* maximum length of a file name, so that it stays within file system limits with the id prefix */
+#define NAME_BYTES 230
 
-/* The end stays, which says what the file is. */
+/* Appends "<id>-<name>" with unsafe characters replaced. A long name is truncated at the front, to preserve its
+ * extension. */
 static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
     size_t from = f->name.len > NAME_BYTES ? f->name.len - NAME_BYTES : 0;
     while (from < f->name.len && ((unsigned char)f->name.ptr[from] & 0xc0) == 0x80) {
@@ -277,7 +289,8 @@ static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
     }
 }
 
-/* By way of the temporary file, which is free between two tables. */
+/* Adds an uploaded file to the zip file. The file is first downloaded to the temporary Parquet path, which is unused
+ * between tables. */
 static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_err *err) {
     const struct kl_until until = {.cancelled = kl__job_stop(x->job)};
     struct kl__open_storage *o;
@@ -303,7 +316,7 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     return rc;
 }
 
-/* KL_E_NOT_FOUND: no row of his does. */
+/* Returns KL_OK if one of the user's rows references the file, and otherwise KL_E_NOT_FOUND. */
 static enum kl_rc is_named(const struct export *x, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     struct kl_key k;
     if (x->owner_col >= 0) {
@@ -314,6 +327,7 @@ static enum kl_rc is_named(const struct export *x, const struct kl_scope *scope,
     return kl_store_has(x->engine->o.store, &o, err);
 }
 
+/* Adds the files that the user's rows in this table reference to the zip file. */
 static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, x->user, x->engine->user_shards);
     struct kl_key files;
@@ -333,6 +347,8 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
 
 /* ---- system relations ---- */
 
+/* Exports the user's rows of system.calls, system.changes or system.topic_queries as a .jsonl entry, and lists the
+ * entry in the manifest. Adds nothing if there are no rows. */
 static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, uint32_t relation, struct kl_err *err) {
     const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
     const struct kl__change_list changes = {
@@ -362,7 +378,8 @@ static struct kl__durable_scope streams_of(const struct export *x) {
     return in;
 }
 
-/* A path is no safe name of a file, so the manifest has it. */
+/* Adds an unexpired durable stream to the zip file. A stream's path is not safe as a file name, so the entry is
+ * numbered and the manifest records the path. */
 static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct export *x = ctx;
     const struct kl__durable_scope in = streams_of(x);
@@ -384,11 +401,13 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     return kl_zip_end(x->zip, err);
 }
 
-/* ---- the whole ---- */
+/* ---- running the job ---- */
 
+/* Exports every table in which the user can own rows, with its files, and then the user's calls, standing queries and
+ * changes. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(
-        x->engine->o.catalog); /* after the snapshot: its rows were written under this one or an older one */
+    /* acquired after the snapshot, so that it covers the schema of every row in the snapshot */
+    struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     enum kl_rc rc = KL_OK;
     size_t n = kl_cat_n_tables(cat);
     struct kl_arena owners;
@@ -413,6 +432,8 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     return rc;
 }
 
+/* Writes the complete zip file to x->zip_path and sets *ret_bytes to its size. The caller releases the snapshot, the
+ * DuckDB instance and the zip writer, even after an error. */
 static enum kl_rc make_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
     const struct kl_engine_options *o = &x->engine->o;
     const char *folders[] = {o->temp_dir};
@@ -445,6 +466,8 @@ static enum kl_rc make_archive(struct export *x, uint64_t *ret_bytes, struct kl_
     return kl_zip_finish(x->zip, ret_bytes, err);
 }
 
+/* Runs a user_export job: writes the zip file, moves it into the export directory, and replicates it to the other
+ * nodes. Returns KL_E_UNCHANGED if the user was dropped. */
 static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct export x = {.source = {.next = next_row, .close = leave_open}, .engine = e, .job = job};
     uint64_t random = kl_random_u64(), bytes;
@@ -461,7 +484,8 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     if (rc == KL_OK) {
         kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
         kl_autofree char *path = kl__export_place(e, x.user, name);
-        rc = kl_path_exists(path) ? KL_OK : kl__export_put(x.zip_path, path, err); /* others may have that one */
+        /* keep an existing file, because other nodes may already have copied it */
+        rc = kl_path_exists(path) ? KL_OK : kl__export_put(x.zip_path, path, err);
         rc = rc == KL_OK ? kl__export_spread(e, x.user, path, kl__job_stop(job), err) : rc;
     }
     kl_snapshot_release(x.engine->o.store, x.snap);
@@ -471,7 +495,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     kl_buf_deinit(&x.manifest);
     kl_buf_deinit(&x.line);
     unlink(x.parquet_path);
-    unlink(x.zip_path); /* when it did not take its place */
+    unlink(x.zip_path); /* exists only if it was not moved into place */
     if (rc == KL_OK) {
         kl__job_say(job, "Exported %llu rows of %llu tables (%llu bytes)", (unsigned long long)x.rows,
             (unsigned long long)x.tables, (unsigned long long)bytes);

@@ -1,9 +1,12 @@
-/* Exports in a cluster: every member has each. Their files are the only record of them, so members compare their lists.
+/* Replicates exports, so that every node of a cluster has all of them. The files are the only record of exports, so
+ * nodes find missing ones by comparing their lists. The peer protocol uses these names:
  *
- *   export/<user>/<name>   as a file: the export. As a question: take it from me
- *   export/                question: a user, or nothing for all; answer: "<user>/<name>" of each, after its length
+ *   export/<user>/<name>   As a file: the export itself. As a request: tells the receiver to fetch that export from
+ *                          the sender.
+ *   export/                The request is a user id, or empty for all users. The response has a length-prefixed
+ *                          "<user>/<name>" for each export.
  *
- * The id of a user may have a '/' in it, the name of a file has none. */
+ * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
 #include "engine/shard/peers.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -17,7 +20,8 @@
 #define KIND "export/"
 #define LIST_MS 10000
 
-/* rest: "<user>/<name>", of another member. ret->user borrows it; *ret_path is to be freed. */
+/* Parses "<user>/<name>" as received from another node. ret->user points into `rest`, and the caller frees the local
+ * path in *ret_path. Returns KL_E_NOT_FOUND if `rest` cannot name an export. */
 static enum kl_rc read_rest(
     struct kl_engine *e, const char *rest, struct kl__export_file *ret, char **ret_path, struct kl_err *err) {
     const char *slash = strrchr(rest, '/');
@@ -30,7 +34,8 @@ static enum kl_rc read_rest(
     return KL_OK;
 }
 
-/* The member that has it may have been away while its user was erased, or while it grew too old. */
+/* Returns true if the export's user still exists and the export has not expired. The node that offers it may have been
+ * offline when the user was erased or the export expired. */
 static bool is_kept(struct kl_engine *e, const struct kl__export_file *f) {
     struct kl_arena arena;
     struct kl_user u;
@@ -40,7 +45,9 @@ static bool is_kept(struct kl_engine *e, const struct kl__export_file *f) {
     return has_user && f->created_us >= kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
 }
 
-/* An erasure marks its user first and removes the folder then: an export that comes in between goes here. */
+/* Fetches an export from node `from`, unless this node already has it or should not retain it. An erasure marks its
+ * user before it removes the user's directory, so the second check removes an export that arrives during the
+ * erasure. */
 static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
     const struct kl_until until = {.cancelled = &e->stopping};
     kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
@@ -60,7 +67,7 @@ static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *re
     return rc;
 }
 
-/* ---- a new one ---- */
+/* ---- replicating a new export ---- */
 
 enum kl_rc kl__export_spread(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err) {
@@ -82,7 +89,7 @@ enum kl_rc kl__export_spread(
                : kl_fail(err, KL_E_IO, "the export has not reached a majority of the servers: %s", why.msg);
 }
 
-/* ---- those that were missed ---- */
+/* ---- fetching missed exports ---- */
 
 static enum kl_rc take_listed(struct kl_engine *e, uint16_t node, struct kl_slice user, struct kl_err *err) {
     const struct kl_until until = {kl__deadline_in(LIST_MS), &e->stopping};
@@ -103,20 +110,21 @@ static enum kl_rc take_listed(struct kl_engine *e, uint16_t node, struct kl_slic
 bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
     struct kl__peers p;
     struct kl_err err;
-    if (kl__wait_current(e, &err) != KL_OK) { /* the store has to know who was erased */
+    if (kl__wait_current(e, &err) != KL_OK) { /* the store must be up to date to show which users were erased */
         return false;
     }
     bool all = true;
     kl__peers_look(e, &p);
     for (size_t i = 0; i < p.n; i++) {
-        const struct kl__peer *m = &p.list[i]; /* one that catches up may have it too, but is not waited for */
+        /* a node that is still catching up is queried too, but its failure is ignored */
+        const struct kl__peer *m = &p.list[i];
         bool has_answered = (m->present || m->reachable) && take_listed(e, m->node, user, &err) == KL_OK;
         all = all && (has_answered || !m->present);
     }
     return all;
 }
 
-/* ---- what others ask ---- */
+/* ---- requests from other nodes ---- */
 
 static enum kl_rc list_export(void *ctx, const struct kl__export_file *f) {
     kl_autofree char *rest = kl_xprintf("%.*s%s", KL_FMT(f->user), strrchr(f->path, '/'));

@@ -1,33 +1,34 @@
-/* The queue of passwords that wait to be hashed.
+/* The queue of password hashing jobs.
  *
- * Turns are fair between askers (an address, or an account that is logged in). A job's turn is the one after its
- * asker's last job, or the current turn if the asker has none waiting; the lowest turn goes first. So a client that
- * sends a hundred logins delays its own, not those of others. One client can have many addresses, so every other job is
- * taken from known askers first.
+ * Scheduling is fair between clients, where a client is an address or a logged-in account. Each job gets a turn number:
+ * the one after its client's previous job, or the current turn if the client has no job waiting. The lowest turn runs
+ * first, so a client that sends a hundred logins delays only its own. Because an attacker can have many addresses,
+ * every second job is taken from known clients if any are waiting.
  *
- * The queue is bounded. When it is full, the unknown asker with the latest turn is refused in favour of an earlier one.
+ * The queue is bounded. When it is full, the job of an unknown client with the latest turn is rejected in favor of a
+ * job with an earlier turn or from a known client.
  *
- * All jobs wait while root's first password is hashed: a login before that would fail for no reason. */
+ * All jobs wait while root's initial password is being hashed, because an earlier login would fail spuriously. */
 #include "engine/users/hashing.h"
 
 #include <stdlib.h>
 
 #define WAITING_MAX 256
-#define ASKERS 1024 /* places for last turns; two askers in one only wait a little longer */
+#define ASKERS 1024 /* slots for the clients' last turns; a collision only makes two clients wait a little longer */
 #define THREADS_MAX 4
-#define HASHING_LOWERED 10 /* queries go first */
+#define HASHING_LOWERED 10 /* how much the threads' priority is lowered, so that queries take precedence */
 
 struct kl__hashing {
     struct kl_pool *pool;
-    pthread_mutex_t lock; /* guards what follows */
+    pthread_mutex_t lock; /* protects the following fields */
     pthread_cond_t opened;
-    struct kl__hash_job *waiting; /* in the order in which they came */
+    struct kl__hash_job *waiting; /* queued jobs in order of arrival */
     size_t n_waiting;
-    struct kl__hash_job *first; /* the first password, until a thread has it */
-    uint64_t now;               /* turn of the job that was begun last */
-    uint64_t last[ASKERS];      /* turn that follows the asker's last */
-    uint64_t begun;             /* jobs */
-    bool closed;                /* the first password is being made */
+    struct kl__hash_job *first; /* the job for root's initial password, until a thread takes it */
+    uint64_t now;               /* current turn: the highest turn of any job that has started */
+    uint64_t last[ASKERS];      /* for each client slot, the turn after that of its latest job */
+    uint64_t begun;             /* number of jobs started */
+    bool closed;                /* true while root's initial password is being set */
     bool stopping;
 };
 
@@ -66,7 +67,7 @@ static struct kl__hash_job *take_job(struct kl__hashing *h, struct kl__hash_job 
     return j;
 }
 
-/* With the lock; there is one. */
+/* Removes and returns the next job to run. The caller holds the lock, and the queue must not be empty. */
 static struct kl__hash_job *take_next(struct kl__hashing *h) {
     bool known_first = h->begun++ % 2 == 0;
     struct kl__hash_job **best = &h->waiting;
@@ -78,7 +79,8 @@ static struct kl__hash_job *take_next(struct kl__hashing *h) {
     return take_job(h, best);
 }
 
-/* With the lock: the stranger with the latest turn, when that is after j's. */
+/* Frees a queue slot for `j` by removing the job of an unknown client with the latest turn, if `j` is from a known
+ * client or has an earlier turn. Returns the removed job, or NULL. The caller holds the lock. */
 static struct kl__hash_job *make_room(struct kl__hashing *h, const struct kl__hash_job *j) {
     struct kl__hash_job **last = NULL;
     for (struct kl__hash_job **at = &h->waiting; *at != NULL; at = &(*at)->next) {
@@ -94,13 +96,14 @@ static void run_job(struct kl__hash_job *j, enum kl_rc rc) {
     j->run(j);
 }
 
-/* One is posted for each job that waits, but which job it gets is decided at the last moment. */
+/* A pool task. One is posted for each queued job, but the job that it runs is chosen only when the task starts. */
 struct turn {
     struct kl_task task;
     struct kl__hashing *hashing;
 };
 
-/* NULL: the server stops and nobody waits. */
+/* Returns the job for root's initial password if that is pending. Otherwise waits until that password is set or the
+ * pool stops, and returns the next job, or NULL if the queue is empty. The caller holds the lock. */
 static struct kl__hash_job *wait_for_job(struct kl__hashing *h) {
     if (h->first != NULL) {
         struct kl__hash_job *first = h->first;
@@ -113,6 +116,8 @@ static struct kl__hash_job *wait_for_job(struct kl__hashing *h) {
     return h->waiting != NULL ? take_next(h) : NULL;
 }
 
+/* Takes the next job from the queue and runs it on the calling pool thread. The job gets an error code if the pool is
+ * stopping or the job was canceled. */
 static void take_turn(struct kl_task *t) {
     struct kl__hashing *h = KL_CONTAINER_OF(t, struct turn, task)->hashing;
     free(KL_CONTAINER_OF(t, struct turn, task));
@@ -132,7 +137,7 @@ static struct turn *new_turn(struct kl__hashing *h) {
     return t;
 }
 
-/* With the lock. */
+/* Appends a job to the queue and advances its client's turn. The caller holds the lock. */
 static void append_job(struct kl__hashing *h, struct kl__hash_job *j) {
     struct kl__hash_job **end = &h->waiting;
     while (*end != NULL) {
@@ -150,12 +155,12 @@ enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j) {
     pthread_mutex_lock(&h->lock);
     j->turn = KL_MAX(h->now, h->last[j->asker % ASKERS]);
     if (h->n_waiting < WAITING_MAX) {
-        struct turn *t = new_turn(h); /* it cannot begin before the lock is free */
+        struct turn *t = new_turn(h); /* the task cannot pick a job until the lock is released */
         rc = kl_pool_post(h->pool, &t->task);
         if (rc != KL_OK) {
             free(t);
         }
-    } else { /* whoever gives way leaves his turn */
+    } else { /* the new job reuses the pool task of the evicted job */
         gone = make_room(h, j);
         rc = gone != NULL ? KL_OK : KL_E_OVERLOADED;
     }

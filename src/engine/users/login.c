@@ -1,8 +1,8 @@
-/* Login, refresh, logout and first set-up: what the authentication routes ask for.
+/* Implements login, token refresh, logout and initial setup for the authentication endpoints.
  *
- * Passwords are hashed on their own threads (hashing.c), changes of a user's record go through the metadata writer, and
- * tokens are issued on the loop at the end. An unknown user costs the same bcrypt and gets the same answer as a wrong
- * password. Wrong passwords delay the next attempts from the same address. */
+ * Passwords are hashed in a dedicated pool (hashing.c), changes to a user's record go through the metadata writer
+ * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
+ * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "engine/shard/ask.h"
 #include "engine/shard/writer.h"
@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 #define INVALID "Invalid credentials"
-#define AGENT_MAX 200 /* bytes */
+#define AGENT_MAX 200 /* maximum stored length of a user agent string in bytes */
 #define NOT_SET_UP "Server requires initial setup. Root password is not configured."
 
 struct op_run {
@@ -23,14 +23,14 @@ struct op_run {
     struct kl_engine *e;
     struct kl__hash_job job;
     char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
-    struct kl_token_claims claims[2]; /* of the tokens that were presented */
+    struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
     size_t n_claims;
-    int64_t used_s;   /* REFRESH: when the token was used first */
-    char session[33]; /* of the tokens that are issued; empty: none yet */
+    int64_t used_s;   /* for REFRESH, the time when the refresh token was first used */
+    char session[33]; /* session id for the tokens to issue; empty until a session is created */
     int64_t now_us;
 };
 
-/* ---- outcomes ---- */
+/* ---- results ---- */
 
 static enum kl_rc refuse_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
     KL_PRINTF(4, 5);
@@ -54,6 +54,8 @@ static enum kl_rc internal_error(struct kl_auth_op *op, enum kl_rc rc) {
     return rc;
 }
 
+/* Issues an access or refresh token for op->record, and returns it in *ret, allocated in the operation's arena. For a
+ * refresh, the token is derived from the presented refresh token. */
 static enum kl_rc issue_token(
     struct op_run *r, enum kl_token_kind kind, struct kl_slice *ret, int64_t *ret_expires_us) {
     struct kl_auth_op *op = r->op;
@@ -93,9 +95,9 @@ static void answer_task(struct kl_task *t) {
     answer_op(op->run_);
 }
 
-/* ---- on the metadata writer ---- */
+/* ---- on the metadata writer thread ---- */
 
-/* What system.sessions shows of the session of claims[0]. */
+/* Adds the system.sessions record for the session of r->claims[0] to the shard's batch. */
 static enum kl_rc keep_login(struct op_run *r, struct kl__shard *s, int64_t opened_us) {
     struct kl_slice agent = kl_slice_head(r->op->agent, AGENT_MAX);
     struct kl_login l = {.user = r->claims[0].subject,
@@ -107,7 +109,8 @@ static enum kl_rc keep_login(struct op_run *r, struct kl__shard *s, int64_t open
     return kl_login_put(r->e->o.tokens, s->batch, &l, &r->cmd.err);
 }
 
-/* Logins of administrators stand in the audit log. */
+/* Builds the audit entry for a login. Returns true if it should be recorded, which is the case only for
+ * administrators. */
 static bool audit_of_login(
     const struct kl_auth_op *op, const struct kl_user *u, struct kl_arena *arena, struct kl__audit_entry *ret) {
     const char *target = kl_arena_printf(arena, "user:%.*s", KL_FMT(u->id));
@@ -120,12 +123,14 @@ static bool audit_of_login(
     return u->role >= KL_ROLE_DBA && target != NULL;
 }
 
+/* Records a successful login: updates the time of last login, audits an administrator's login, and creates a session
+ * unless the operation only verifies the password. */
 static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
     struct kl_user u;
     KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->cmd.err));
     u.last_login_us = r->now_us;
     if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
-        u.password_hash = kl_slice_str(r->hash); /* the same, with a verifier */
+        u.password_hash = kl_slice_str(r->hash); /* keeps the bcrypt hash and adds a SCRAM verifier */
     }
     struct kl__audit_entry e;
     if (audit_of_login(r->op, &u, arena, &e)) {
@@ -141,6 +146,8 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
     return keep_login(r, s, r->now_us);
 }
 
+/* Performs the initial setup: sets root's password and creates the first dba account. Fails if root already has a
+ * password or the account exists. */
 static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
     struct kl_auth_op *op = r->op;
     struct kl_user root, old;
@@ -171,7 +178,8 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
     return rc == KL_E_EXISTS ? refuse_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
 }
 
-/* A refusal may come with a change: the end of the session. So the command succeeds. */
+/* Marks the refresh token as used and updates its session's record. If the token is rejected, the command still
+ * succeeds, because the batch may contain the revocation of the session, which must be committed. */
 static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
     struct kl_err err;
     enum kl_rc rc = kl_refresh_use(r->e->o.tokens, s->batch, &r->claims[0], &r->used_s, &err);
@@ -184,6 +192,7 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
     return rc == KL_OK ? keep_login(r, s, r->claims[0].issued_s * 1000000) : kl_fail(&r->cmd.err, rc, "%s", err.msg);
 }
 
+/* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
 static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
     switch (r->op->kind) {
@@ -202,10 +211,12 @@ static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__s
     return KL_OK;
 }
 
+/* Completes the operation after its commit has succeeded or failed. Runs on the event loop. */
 static void op_applied(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
-    if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) { /* reading goes on, so logging in does */
+    if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) {
+        /* reads still work on a full disk, so logins must work too */
         kl_log_warn("auth", "user '%.*s' has logged in, and the disk is too full to record it", KL_FMT(r->op->user));
         c->rc = KL_OK;
     }
@@ -220,7 +231,9 @@ static void op_applied(struct kl_task *t) {
     answer_op(r);
 }
 
-/* KL_OK: `applied` follows on the loop. KL_E_END: a login without tokens needs no leader, and is done. */
+/* Submits the operation to the metadata writer thread. After KL_OK, op_applied will run on the event loop. Returns
+ * KL_E_END if the operation is already complete, because a login that issues no tokens does not need the leader when it
+ * arrives at a follower. */
 static enum kl_rc to_writer(struct op_run *r) {
     struct kl__audit_entry e;
     if (r->op->bare && r->e->follows) {
@@ -235,7 +248,7 @@ static enum kl_rc to_writer(struct op_run *r) {
     return rc == KL_OK ? rc : internal_error(r->op, rc);
 }
 
-/* ---- where passwords are hashed ---- */
+/* ---- on the hashing threads ---- */
 
 static enum kl_rc may_guess(
     struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
@@ -270,7 +283,8 @@ enum kl_rc kl__password_verify(
     return KL_OK;
 }
 
-/* KL_OK: the record has to change. */
+/* Verifies the password of a login. Returns KL_OK if it is correct and the login should be recorded; otherwise sets the
+ * operation's error. */
 static enum kl_rc check_login(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     struct kl_user *u = &op->record;
@@ -281,7 +295,8 @@ static enum kl_rc check_login(struct op_run *r) {
         return internal_error(op, rc);
     }
     bool exists = rc == KL_OK && u->deleted_us == 0;
-    bool open = exists && is_root && u->password_hash.len == 0; /* whoever comes first may set it */
+    /* root has no password yet, so the initial setup is still possible */
+    bool open = exists && is_root && u->password_hash.len == 0;
     if (open && op->password.len == 0) {
         return refuse_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
     }
@@ -298,6 +313,7 @@ static enum kl_rc check_login(struct op_run *r) {
                        : refuse_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
 }
 
+/* Validates a setup request, and hashes the passwords of root and of the new dba account. */
 static enum kl_rc hash_setup(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     const struct kl_password_policy *p = &r->e->o.passwords;
@@ -336,8 +352,9 @@ static void on_turn(struct kl__hash_job *j) {
     }
 }
 
-/* An address without an account goes on as a name, so that it costs and counts like any other unknown user. If
- * op->user is set too, an account with that id takes precedence. */
+/* Resolves op->email to a user id in op->user. If op->user is already set, an account with that id takes precedence. An
+ * address without an account is used as the user id, so that it costs the same time and is throttled like any other
+ * unknown user. */
 static enum kl_rc find_by_email(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
@@ -369,7 +386,7 @@ static enum kl_rc start_proven(struct op_run *r) {
     return rc == KL_OK ? to_writer(r) : internal_error(op, rc);
 }
 
-/* ---- tokens that were presented ---- */
+/* ---- refresh and logout ---- */
 
 static enum kl_rc start_refresh(struct op_run *r) {
     struct kl_auth_op *op = r->op;
@@ -386,7 +403,8 @@ static enum kl_rc start_refresh(struct op_run *r) {
     return to_writer(r);
 }
 
-/* A token that is not valid any more needs no revocation. */
+/* Starts revoking the sessions of the presented tokens. Invalid tokens need no revocation, so KL_E_END is returned if
+ * no token is valid. */
 static enum kl_rc start_logout(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     struct kl_slice tokens[] = {op->token, op->token2};

@@ -1,6 +1,8 @@
-/* See provision.h. The request to the leader is: s id | s email | s auth data | i64 le time of the token, from format 4
- * on; `s` is a LEB128 length and bytes. It may arrive twice, and from several servers at once: the metadata writer
- * decides. */
+/* Provisions accounts for users of identity providers (see provision.h). The request to the leader is:
+ *
+ *   s id | s email | s auth data | i64 le issue time of the token, from format 4 on      s: LEB128 length, bytes
+ *
+ * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "base/format.h"
 #include "engine/shard/ask.h"
 #include "engine/users/audit.h"
@@ -10,8 +12,8 @@
 struct provision {
     struct kl__awaited awaited;
     struct kl_user user;
-    int64_t issued_us; /* of the token; 0: an existing account is left unchanged */
-    bool updated;      /* out: the address of an existing account has changed */
+    int64_t issued_us; /* issue time of the token; if 0, an existing account is left unchanged */
+    bool updated;      /* set if the email address of an existing account was changed */
 };
 
 /* Creates the account, or updates its address. Runs on the metadata writer. */
@@ -48,7 +50,8 @@ static enum kl_rc answer_provision(
     struct provision p = {
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
-    p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS; /* as with a sign-up, anyone may cause such an account */
+    /* as with a sign-up, anyone can cause such an account to be created */
+    p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
     kl_reader_init(&r, question);
     p.user.id = kl_read_lstr(&r);
     p.user.email = kl_read_lstr(&r);
@@ -63,7 +66,7 @@ static enum kl_rc answer_provision(
     kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
     KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
     if (p.updated) {
-        kl_tokens_touch(e->o.tokens); /* cached sessions have the address among their claims */
+        kl_tokens_touch(e->o.tokens); /* the claims of cached sessions include the email address */
     }
     return KL_OK;
 }
@@ -81,7 +84,8 @@ static bool has_account(struct kl_engine *e, struct kl_slice id) {
 
 enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
     struct kl_buf question = {0}, answer = {0};
-    if (kl__was_erased(e, u->id) && !has_account(e, u->id)) { /* such a user may go on asking: spare the leader */
+    if (kl__was_erased(e, u->id) && !has_account(e, u->id)) {
+        /* an erased user may keep sending requests, so do not forward them to the leader */
         return KL_OK;
     }
     kl_buf_lstr(&question, u->id);

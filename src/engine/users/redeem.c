@@ -1,4 +1,4 @@
-/* See redeem.h. */
+/* Redeems OAuth codes through the metadata writer thread (see redeem.h). */
 #include "engine/users/redeem.h"
 
 #include "auth/single_use.h"

@@ -1,13 +1,15 @@
-/* See signup.h.
+/* Implements sign-up, email confirmation and password reset (see signup.h). An operation passes through these threads:
  *
- *     loop: settings and input -> [hashing.c: the new password] -> metadata writer: one commit -> loop: done
+ *     event loop: check settings and input -> [hashing.c: hash the new password] -> metadata writer: one commit
+ *       -> event loop: done
  *
- * The commit has the account or the mail's token, and the message of the topic auth.mails that asks for the mail.
+ * The commit contains either the account, or an email token together with the message on the topic auth.mails that
+ * requests the email.
  *
- * If addresses have to be confirmed, a sign-up creates no account. The recipient of the mail does, and chooses the
- * password then, so it does not matter who requested the mail. The exception is a sign-up by an anonymous user, whose
- * account must not get a stranger's address: see find_signup. Whether an address has an account shows neither in the
- * response nor in the work, because each request computes the same hashes and commits a token. */
+ * If addresses must be confirmed, a sign-up creates no account. The recipient of the email creates it and chooses the
+ * password at that point, so it does not matter who requested the email. The exception is a sign-up by an anonymous
+ * user, whose account must not get another person's address (see find_signup). Neither the response nor the timing
+ * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "engine/users/signup.h"
 #include "base/format.h"
 #include "engine/topics/topics.h"
@@ -19,12 +21,12 @@ struct signup {
     struct kl__cmd cmd;
     struct kl__hash_job job;
     struct kl_signup_op *op;
-    char hash[KL_PASSWORD_HASH_MAX]; /* of the new password */
-    struct kl_slice asked;           /* CONFIRM: hash of the password of an anonymous user's sign-up, or empty */
-    bool repeats_password;           /* CONFIRM: the new password is that one */
-    char new_id[37];                 /* for the user that it may make */
-    struct kl_slice user;            /* whose account it has changed or made */
-    bool changes_user;               /* that user was there before */
+    char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
+    struct kl_slice asked; /* for CONFIRM, the hash of the password that an anonymous user gave at sign-up, or empty */
+    bool repeats_password; /* for CONFIRM, true if the new password matches signup_hash */
+    char new_id[37];       /* id for the account, if the operation creates one */
+    struct kl_slice user;  /* id of the account that the operation has created or changed */
+    bool changes_user;     /* true if the operation has changed an existing account */
     int64_t now_us;
 };
 
@@ -38,7 +40,7 @@ static enum kl_rc refuse_token(struct signup *x) {
         x, KL_E_INVALID_INPUT, "invalid_token", "The token is invalid, was used, or has expired: ask for another one");
 }
 
-/* ---- mails: on the metadata writer ---- */
+/* ---- emails (on the metadata writer thread) ---- */
 
 static void describe_mail(const char *type, const struct kl_mail_token *t, struct kl_slice token, struct kl_buf *out) {
     kl_buf_printf(out, "{\"type\":\"%s\",\"email\":", type);
@@ -50,8 +52,8 @@ static void describe_mail(const char *type, const struct kl_mail_token *t, struc
     kl_buf_puts(out, "\"}");
 }
 
-/* Keeps the token and publishes its mail; without a user no mail is sent. Too soon after the last one, nothing happens,
- * and the caller is not told. */
+/* Stores the token and publishes the message that requests its email. If the token has no user, no email is sent. If
+ * the request is rate limited, no email is sent either, and the function still returns KL_OK. */
 static enum kl_rc send_mail(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, struct kl_mail_token *t) {
     struct kl_topic *topic = kl_cat_topic(w->cat, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC));
@@ -75,10 +77,12 @@ static enum kl_rc send_mail(
     return rc == KL_E_RATE_LIMIT ? KL_OK : rc;
 }
 
-/* Whoever reads auth.mails can use every token in it, so a mail opens no account that has more rights than a user. */
+/* Returns true if the account's password may be reset by email. Any consumer of auth.mails can use the tokens in it, so
+ * resets are limited to password accounts with the role user. */
 static bool may_reset(const struct kl_user *u) { return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD; }
 
-/* holder: the account of the address, or NULL. */
+/* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
+ * is sent if there is no account or it may not be reset. */
 static enum kl_rc send_reset(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, const struct kl_user *holder) {
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET, .email = x->op->email};
@@ -89,7 +93,7 @@ static enum kl_rc send_reset(
     return send_mail(x, w, s, type, &t);
 }
 
-/* ---- accounts: on the metadata writer ---- */
+/* ---- accounts (on the metadata writer thread) ---- */
 
 static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
     return (struct kl_user){.id = id,
@@ -100,7 +104,8 @@ static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
         .updated_us = x->now_us};
 }
 
-/* The account that a sign-up is for: an anonymous one, or a new one. KL_E_NOT_FOUND: it is neither any more. */
+/* Returns in *ret the account that a sign-up completes: the existing anonymous account, or a new record. Returns
+ * KL_E_NOT_FOUND if the anonymous account has since signed up or been dropped, or if the new id is already in use. */
 static enum kl_rc find_anonymous(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *ret) {
     enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->cmd.err);
@@ -120,7 +125,8 @@ static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__s
     return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists", "This e-mail address has an account: log in") : rc;
 }
 
-/* The tokens of an anonymous user stay good: the address may be confirmed on another device. */
+/* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
+ * valid, because the address may be confirmed on another device. */
 static enum kl_rc complete_user(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *u) {
     u->auth_type = KL_AUTH_PASSWORD;
@@ -130,6 +136,8 @@ static enum kl_rc complete_user(
     return save_user(x, w, s, u);
 }
 
+/* Applies a sign-up by email. If addresses need no confirmation, completes the account immediately. Otherwise requests
+ * a confirmation email, or a reset email if the address already has an account. */
 static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     const struct kl_signup_op *op = x->op;
     struct kl_user u, holder;
@@ -153,14 +161,14 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
                                   : rc;
 }
 
-/* Sets the user of `t` to the account that a confirmation completes. That is an anonymous account only if the caller
- * proves to be the user who signed up from it, by its access token or by repeating the password of the sign-up.
- * Otherwise a stranger could keep a session in the account of the address's owner. */
+/* Sets t->user to the account that a confirmation completes. That is an anonymous account only if the caller proves
+ * that it signed up from that account, with the account's access token or by repeating the sign-up password. Otherwise
+ * an attacker could keep a session in the account of the address's owner. */
 static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token *t) {
     if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
         return KL_OK;
     }
-    if (x->op->user.len > 0) { /* the caller has signed up too, but opened the mail of another request */
+    if (x->op->user.len > 0) { /* the caller may have signed up too, but opened the email from another request */
         const struct kl_mail_token own = {
             .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
         enum kl_rc rc = kl_mail_token_requested(s->batch, &own, &w->scratch, &x->cmd.err);
@@ -198,7 +206,8 @@ static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct k
     return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
 }
 
-/* The token also ends with a change of the account's address, password or role. */
+/* Sets a new password with a reset token, and invalidates the user's other tokens. The reset token is rejected if the
+ * account's address, password or role has changed since it was sent. */
 static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
     struct kl_user u;
@@ -222,6 +231,7 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     return save_user(x, w, s, &u);
 }
 
+/* Applies the operation's changes to the metadata shard's batch, according to its kind. */
 static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct signup *x = KL_CONTAINER_OF(c, struct signup, cmd);
     struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
@@ -240,8 +250,10 @@ static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* ---- the end: on the loop ---- */
+/* ---- completion (on the event loop) ---- */
 
+/* Copies the result to the operation and calls its callback. First invalidates cached sessions if an existing account
+ * has changed, and after a password reset also ends the user's open transactions and notifies the listener. */
 static void finish_signup(struct kl_task *task) {
     struct signup *x = KL_CONTAINER_OF(task, struct signup, cmd.task);
     struct kl_engine *e = x->cmd.engine;
@@ -286,6 +298,8 @@ static void hash_password(struct kl__hash_job *j) {
     }
 }
 
+/* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
+ * address to lowercase. */
 static enum kl_rc check_signup(struct signup *x) {
     const struct kl_engine_options *o = &x->cmd.engine->o;
     struct kl_signup_op *op = x->op;
@@ -305,7 +319,8 @@ static enum kl_rc check_signup(struct signup *x) {
         op->email = kl_email_lower(op->email, op->arena);
         KL_TRY(op->email.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
     }
-    if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) { /* a wrong token costs no hash */
+    if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) {
+        /* reject an invalid token before spending time on a password hash */
         struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
         enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
         KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
@@ -314,6 +329,8 @@ static enum kl_rc check_signup(struct signup *x) {
     return KL_OK;
 }
 
+/* Validates the operation and submits it to the hashing pool, or directly to the metadata writer thread if it has no
+ * password to hash. */
 static enum kl_rc start_signup(struct signup *x) {
     struct kl_engine *e = x->cmd.engine;
     const struct kl_signup_op *op = x->op;
@@ -331,7 +348,8 @@ static enum kl_rc start_signup(struct signup *x) {
     return kl__hashing_post(e->hashing, &x->job);
 }
 
-/* Version 4: an id tells nothing, and none can be guessed from another. */
+/* Generates a random (version 4) UUID as a user id, so that ids reveal nothing and cannot be guessed from each
+ * other. */
 static void make_user_id(char ret[37]) {
     uint8_t uuid[16];
     kl_random_bytes(uuid, sizeof(uuid));
@@ -357,13 +375,13 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
         .finish = finish_signup,
         .reads_batch = true};
     make_user_id(x->new_id);
-    enum kl_rc rc = start_signup(x); /* KL_OK: it belongs to another thread now */
+    enum kl_rc rc = start_signup(x); /* after KL_OK, another thread owns `x` */
     if (rc != KL_OK) {
         fail_signup(x, rc);
     }
 }
 
-/* ---- tokens that have expired ---- */
+/* ---- expired tokens ---- */
 
 static enum kl_rc apply_sweep(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     return kl_mail_tokens_sweep(w->engine->o.store, s->batch, NULL, &c->err);

@@ -1,35 +1,40 @@
-/* Accounts that people make for themselves: sign-up, anonymous users, confirming an address, forgotten passwords. */
+/* Self-service accounts: sign-up, anonymous users, email confirmation and password reset. */
 #ifndef KL_ENGINE_USERS_SIGNUP_H
 #define KL_ENGINE_USERS_SIGNUP_H
 
 #include "engine/shard/shard.h"
 
 enum kl_signup_kind {
-    KL_SIGNUP_ANONYMOUS, /* makes an anonymous user */
-    KL_SIGNUP_EMAIL,     /* email, perhaps `user`; password, which is optional if addresses are confirmed */
-    KL_SIGNUP_CONFIRM,   /* token, the account's password, perhaps `user` */
-    KL_SIGNUP_RECOVER,   /* email: asks for the mail with which a password is reset */
-    KL_SIGNUP_RESET,     /* token, password */
+    KL_SIGNUP_ANONYMOUS, /* creates an anonymous user */
+    /* signs up with `email`, `password` and optionally `user`; the password is optional if addresses must be
+     * confirmed */
+    KL_SIGNUP_EMAIL,
+    KL_SIGNUP_CONFIRM, /* confirms an address with `token`, the account's `password` and optionally `user` */
+    KL_SIGNUP_RECOVER, /* requests a password reset email for `email` */
+    KL_SIGNUP_RESET,   /* sets a new `password` with the `token` from a reset email */
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
     struct kl_slice email, password, token;
-    /* In: who has shown a token, and keeps the id; or empty. Out: who is logged in next; empty: nobody. */
+    /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
+     * the user to log in next, or empty if there is none. */
     struct kl_slice user;
-    struct kl_slice address;       /* whose turn at hashing it takes */
-    struct kl_slice client_ip;     /* for the audit log */
-    const _Atomic bool *cancelled; /* set when the client has gone */
+    struct kl_slice address;       /* client address, used for fair scheduling of password hashing */
+    struct kl_slice client_ip;     /* client IP address for the audit log */
+    const _Atomic bool *cancelled; /* set when the client has disconnected */
     struct kl_arena *arena;
-    void (*done)(struct kl_signup_op *op); /* on the loop */
+    void (*done)(struct kl_signup_op *op); /* completion callback; runs on the event loop */
     void *ctx;
-    /* out */
+    /* results */
     enum kl_rc rc;
-    const char *code; /* of a refusal, as docs/wire.md has it: "weak_password"; NULL: rc says it */
+    const char *code; /* error code from docs/wire.md, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;
 };
+/* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid
+ * until the callback. */
 void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op);
 
-/* Removes the tokens of mails that have expired. On the background thread. */
+/* Removes expired email tokens. Runs on the background thread. */
 void kl__mail_tokens_sweep(struct kl_engine *e);
 
 #endif

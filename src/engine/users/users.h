@@ -1,73 +1,87 @@
-/* Login, EXECUTE AS USER, and the files of EXPORT USER DATA. */
+/* The engine's interface for logins, EXECUTE AS USER, and the files of EXPORT USER DATA. */
 #ifndef KL_ENGINE_USERS_USERS_H
 #define KL_ENGINE_USERS_USERS_H
 
 #include "engine/shard/shard.h"
 
-/* ---- authentication that touches state; `done` on the loop ---- */
+/* ---- authentication operations that change state; `done` runs on the event loop ---- */
 enum kl_auth_op_kind { KL_AUTH_LOGIN, KL_AUTH_REFRESH, KL_AUTH_LOGOUT, KL_AUTH_SETUP };
 struct kl_auth_op {
     enum kl_auth_op_kind kind;
-    struct kl_slice user, password;       /* LOGIN, SETUP (new dba) */
-    struct kl_slice root_password, email; /* SETUP; email also LOGIN, in place of `user` */
-    struct kl_slice token, token2;        /* REFRESH: refresh token; LOGOUT: what was presented (either may be empty) */
-    const char *proof; /* LOGIN without a password: how the user is known, for the audit log; else NULL */
-    const struct kl_token_claims *verified; /* LOGOUT: of `token`, when an identity provider has signed it */
-    bool bare; /* LOGIN: only the password is checked, there are no tokens and no session */
+    struct kl_slice user, password;       /* credentials for LOGIN; for SETUP, those of the new dba account */
+    struct kl_slice root_password, email; /* used by SETUP; LOGIN also accepts `email` in place of `user` */
+    /* for REFRESH, the refresh token; for LOGOUT, the tokens that the client presented, either of which may be empty */
+    struct kl_slice token, token2;
+    /* for LOGIN without a password, how the user was authenticated, for the audit log; otherwise NULL */
+    const char *proof;
+    /* for LOGOUT, the verified claims of `token` if an identity provider signed it */
+    const struct kl_token_claims *verified;
+    bool bare; /* for LOGIN, only check the password, without issuing tokens or creating a session */
     bool loopback;
-    struct kl_slice client_ip;     /* for the audit log and system.sessions; empty: not known */
-    struct kl_slice agent;         /* the client's program as it calls itself; the same */
-    struct kl_slice address;       /* whose turns it takes and whose wrong passwords count together */
-    const _Atomic bool *cancelled; /* set when the client has gone; NULL: never */
+    struct kl_slice client_ip; /* client IP address for the audit log and system.sessions; empty if unknown */
+    struct kl_slice agent;     /* the client's user agent string, for system.sessions; empty if unknown */
+    /* client address, used to schedule password hashing fairly and to throttle failed logins */
+    struct kl_slice address;
+    const _Atomic bool *cancelled; /* set when the client has disconnected; may be NULL */
     struct kl_arena *arena;
     void (*done)(struct kl_auth_op *op);
     void *ctx;
-    /* out */
-    enum kl_rc rc; /* also KL_E_SETUP_REQUIRED, KL_E_RATE_LIMIT (wrong passwords), KL_E_EXISTS, KL_E_INVALID_INPUT (weak
-                      password, reserved name) */
-    const char *code; /* the auth endpoint's error code of docs/wire.md, e.g. "weak_password"; NULL on success */
-    unsigned retry_s; /* KL_E_RATE_LIMIT: seconds until another password is looked at */
+    /* results */
+    /* errors include KL_E_SETUP_REQUIRED, KL_E_RATE_LIMIT (too many wrong passwords), KL_E_EXISTS and
+     * KL_E_INVALID_INPUT (weak password or reserved name) */
+    enum kl_rc rc;
+    const char *code; /* the auth endpoint's error code from docs/wire.md, such as "weak_password"; NULL on success */
+    unsigned retry_s; /* with KL_E_RATE_LIMIT, the seconds until another attempt is allowed */
     struct kl_err err;
-    struct kl_user record; /* LOGIN, REFRESH, SETUP */
+    struct kl_user record; /* the user's record, after LOGIN, REFRESH or SETUP */
     struct kl_slice access, refresh;
     int64_t access_expires_us, refresh_expires_us;
     struct kl_task task_;
     void *run_;
 };
+/* Starts an authentication operation and calls op->done when it has finished, possibly before returning. Call it on the
+ * event loop; `op` must stay valid until the callback. */
 void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op);
-/* Of a password that the caller has checked itself. KL_E_RATE_LIMIT after too many wrong ones: then the caller must not
- * show whether this one was right. Any thread. */
+/* Records the outcome of a password check that the caller has done itself. Returns KL_E_RATE_LIMIT after too many
+ * failures, in which case the caller must not reveal whether the password was correct. May be called from any
+ * thread. */
 enum kl_rc kl_engine_count_guess(
     struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err);
 /* Returns true if no administrator can log in with a password. Reads only a flag; any thread. */
 bool kl_engine_needs_setup(struct kl_engine *e);
 /* Returns true if the account is an administrator's and can log in with a password. */
 bool kl__is_usable_admin(const struct kl_user *u);
-/* Recomputes that flag. Called at startup, and after a commit that changes kl__is_usable_admin for an account. Scans
- * the accounts only if root has no password. Any thread. */
+/* Recomputes the flag that kl_engine_needs_setup reads. Called at startup, and after a commit that changes
+ * kl__is_usable_admin for an account. Scans the accounts only if root has no password. May be called from any
+ * thread. */
 void kl__admins_changed(struct kl_engine *e);
-/* Gives root his first password, when he has none. It takes a second; logins wait for it, and the engine is not ready
- * before. */
+/* Sets root's initial password in the background, unless root already has one. This takes about a second, during which
+ * logins wait and the engine is not ready. */
 void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password);
+/* Returns false while root's initial password is being set, and true otherwise. May be called from any thread. */
 bool kl_engine_is_ready(struct kl_engine *e);
 
-/* The path of a user's export, as a C string; id: "export-<user>-<time>". KL_E_NOT_FOUND;
- * KL_E_CLUSTER_UNAVAILABLE: another member may have it. May block: not on a loop. */
+/* Appends the path of a user's export to `out` as a C string. `id` has the form "export-<user>-<time>". Returns
+ * KL_E_NOT_FOUND if there is no such export, or KL_E_CLUSTER_UNAVAILABLE if an unavailable node may have it. May block,
+ * so do not call it on an event loop. */
 enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, struct kl_slice id, struct kl_buf *out);
 
-/* Of system.sessions: removes what has ended. On the background thread. */
+/* Removes ended sessions from system.sessions and stores the time of last use of the others. Runs on the background
+ * thread. */
 void kl__logins_sweep(struct kl_engine *e);
-/* Tells the leader of a cluster which sessions were used here. On the background thread. */
+/* Reports the sessions used on this follower to the leader. Runs on the background thread. */
 void kl__logins_tell(struct kl_engine *e);
 extern const struct kl_peer_source kl__login_notes;
 
-/* EXECUTE AS USER: makes s the session of `target`, whose text it borrows, if s may act as that user. Its claims are
- * those of the target's record, from the arena. A refusal is recorded in the audit log. Any thread. */
+/* Implements EXECUTE AS USER: switches `s` to the user `target`, if `s` may act as that user. The session borrows the
+ * `target` string and gets the target's claims, allocated in the arena. A denial is recorded in the audit log. May be
+ * called from any thread. */
 enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err);
-/* What the audit log has to have is done where it is written. KL_E_NOT_LEADER: another server of the cluster does. */
+/* Returns KL_E_NOT_LEADER on a follower. Operations that must be audited run on the leader, because only the leader
+ * writes the audit log. */
 enum kl_rc kl_engine_may_record(const struct kl_engine *e, struct kl_err *err);
-/* Records what such a session does. */
+/* Records in the audit log, asynchronously, that the session has run a statement of this kind under EXECUTE AS USER. */
 void kl_engine_acted(struct kl_engine *e, const struct kl_session *s, enum kl_plan_kind kind, struct kl_arena *arena);
 
 #endif
