@@ -1,4 +1,4 @@
-// Serves the page of an example: index.html, and page.ts or page.tsx as page.js, made anew at each request.
+// Serves an example's index.html, and bundles its page.ts or page.tsx as page.js on every request.
 import { resolve } from 'node:path';
 import { context } from 'esbuild';
 
@@ -14,6 +14,7 @@ export async function servePage(folder: string): Promise<void> {
   });
   const serve = (at: number) => page.serve({ servedir: folder, host: '127.0.0.1', port: at });
   const { PORT } = process.env;
-  const { port } = await (PORT ? serve(Number(PORT)) : serve(5180).catch(() => serve(0))); // another example has 5180
+  // If another example is using port 5180, a free port is chosen.
+  const { port } = await (PORT ? serve(Number(PORT)) : serve(5180).catch(() => serve(0)));
   console.log(`open http://127.0.0.1:${port} in a browser, Ctrl+C ends it`);
 }

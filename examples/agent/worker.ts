@@ -1,5 +1,5 @@
-// Answers what users write in the chat. Each of their messages is an event of the topic agent.questions; the answer is
-// written in the transaction that acknowledges the event, so that each gets one answer, whatever fails in between.
+// Replies to chat messages. Each user message is published to the topic agent.questions. The reply is written in the
+// transaction that acknowledges the topic message, so each message gets exactly one reply, even after a failure.
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 
 const { KALAMDB_URL: url = 'http://127.0.0.1:8080', KALAMDB_USER: user = 'agent' } = process.env;
@@ -14,7 +14,7 @@ interface Message {
   content: string;
 }
 
-// Your model goes here. This stand-in works offline.
+// Call your language model here. This placeholder works offline.
 async function think(conversation: Pick<Message, 'role_id' | 'content'>[]): Promise<string> {
   const question = conversation.at(-1)!.content;
   return `You wrote "${question}", ${question.split(/\s+/).length} word(s). I am a stand-in: a model would answer.`;
@@ -27,7 +27,7 @@ await runConsumer<Message>({
   topic: 'agent.questions',
   groupId: 'agent',
   start: 'earliest',
-  concurrency: 10, // conversations; one after the other in each
+  concurrency: 10, // ten conversations in parallel; the messages of each stay in order
   orderBy: ({ user, payload }) => `${payload.conversation_id} of ${user}`,
   stopSignal: stop.signal,
   async onChange(context, { user, data: { id, conversation_id } }) {

@@ -1,5 +1,5 @@
-// Nora's assistant. It has neither her password nor a key to everybody's rows, only two tokens that are bound to her.
-// The model works with one. This program answers with the other, so that an undo leaves the chat alone.
+// Nora's assistant. It has no password and no access to other users' rows, only two tokens that are bound to Nora. The
+// model uses one token. This program replies with the other, so that undoing the model's changes spares the chat.
 import { randomUUID } from 'node:crypto';
 import { DurableStream, IdempotentProducer } from '@durable-streams/client';
 import { think, type Message, type Tool } from './model.js';
@@ -52,7 +52,7 @@ async function chat(name: string, args: object) {
   return structuredContent as { rows: string[][]; cursor: string };
 }
 
-/** The commit that closes the stream puts its text into the row. */
+/** Streams the reply to one message. The commit that closes the stream writes its text to the chat row. */
 async function answer(id: string, question: string): Promise<void> {
   const earlier = await chat('query',
     { sql: 'SELECT question, answer FROM chat WHERE id < $1 ORDER BY id DESC LIMIT 5', params: [id] });

@@ -1,4 +1,4 @@
-// A model behind the chat completions API, which llama.cpp, Ollama, OpenAI, Anthropic and most others speak.
+// Calls a model through the chat completions API, which llama.cpp, Ollama, OpenAI, Anthropic and most others support.
 import { createInterface } from 'node:readline';
 import { Readable } from 'node:stream';
 import type { ReadableStream } from 'node:stream/web';
@@ -9,7 +9,7 @@ export type Tool = { name: string; description: string; inputSchema: object };
 
 const { MODEL_URL, MODEL, MODEL_KEY } = process.env;
 
-/** The model's next message. `say` gets its text piece by piece. */
+/** Returns the model's next message. `onText` receives its text in chunks as they arrive. */
 export async function think(messages: Message[], tools: Tool[], say: (text: string) => void) {
   const response = await fetch(`${MODEL_URL!.replace(/\/$/, '')}/chat/completions`, {
     method: 'POST',

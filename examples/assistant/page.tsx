@@ -1,4 +1,4 @@
-// Notes and chat are live queries. The page never talks to the agent: both talk to the database.
+// The notes and the chat are live queries. The page and the agent communicate only through the database.
 import { stream } from '@durable-streams/client';
 import { Auth, createClient } from '@kalamdb/client';
 import { streamOptions } from '@kalamdb/client/streams';
@@ -15,7 +15,7 @@ const client = createClient({ url: SERVER, auth: Auth.basic('nora', 'Change-Me-7
 addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 const count = (n: number, thing: string) => `${n} ${thing}${n === 1 ? '' : 's'}`;
 
-/** An answer that is still being written: from its first word, however late this browser comes. */
+/** Shows a reply that is still being streamed. It starts at the first word, even if the page is opened later. */
 function Growing({ id }: { id: string }) {
   const [text, setText] = useState('');
   useEffect(() => {
@@ -23,7 +23,7 @@ function Growing({ id }: { id: string }) {
     const options = streamOptions(client, { table: 'desk.chat', column: 'answer', key: id });
     const join = (): unknown => stream({ ...options, live: 'sse' }).then(
       (answer) => answer.subscribeText((chunk) => setText((before) => before + chunk.text)),
-      () => isShown && setTimeout(join, 200)); // the agent has not begun yet
+      () => isShown && setTimeout(join, 200)); // the agent has not created the stream yet
     join();
     return () => void (isShown = false);
   }, [id]);

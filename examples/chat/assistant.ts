@@ -1,8 +1,8 @@
-// Answers messages that begin with "@assistant": word by word as its typing sign, then as one message.
+// Replies to messages that start with "@assistant": word by word in its typing indicator, then as one message.
 import { setTimeout } from 'node:timers/promises';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 
-// Your model goes here. This stand-in works offline.
+// Call your language model here. This placeholder works offline.
 async function* think(question: string) {
   for (const word of `You asked "${question}". I am a stand-in: a model would know.`.split(/(?= )/)) {
     yield await setTimeout(80, word);

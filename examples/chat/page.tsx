@@ -1,4 +1,4 @@
-// Every list is a live query, and none asks who may see what: the policies of chat.sql decide.
+// Every list is a live query. The page checks no permissions, because the policies in chat.sql enforce them.
 import { createClient, type FileRef } from '@kalamdb/client';
 import { createQueue } from '@kalamdb/client/offline';
 import { KalamProvider, useLiveQuery } from '@kalamdb/react';
@@ -11,7 +11,7 @@ type Room = { id: string; name: string; owner: string };
 type Member = { room: string; user_id: string; seen: string };
 type Message = { id: string; room: string; sender: string; sent_at: Date; body: string; photo?: FileRef; _seq: string };
 
-const client = createClient({ url: SERVER, storage: sessionStorage, queue: createQueue() }); // a login for each tab
+const client = createClient({ url: SERVER, storage: sessionStorage, queue: createQueue() }); // one login per tab
 addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 
 const Ask = ({ label, on, onInput }: { label: string; on(text: string): unknown; onInput?(): void }) =>
@@ -55,7 +55,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
   function type() {
     if (Date.now() - typedAt.current > 2000) {
       typedAt.current = Date.now();
-      client.insert('team.typing', { room }).catch(() => undefined); // without a network nobody is told
+      client.insert('team.typing', { room }).catch(() => undefined); // typing indicators are optional
     }
   }
   const invite = (who?: Person) => (who ? members.insert({ room, user_id: who.id }) : alert('Nobody has that name'));

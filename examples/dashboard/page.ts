@@ -1,4 +1,4 @@
-// Two queries with GROUP BY that count themselves, drawn as they change.
+// Watches two GROUP BY queries, and redraws their charts whenever the results change.
 import { Auth, createClient } from '@kalamdb/client';
 
 declare const SERVER: string;
@@ -6,7 +6,7 @@ const client = createClient({ url: SERVER, authProvider: () => Auth.basic('viewe
 const byId = (id: string) => document.getElementById(id)!;
 const money = new Intl.NumberFormat('en', { style: 'currency', currency: 'EUR' });
 
-/** The element with this name in a chart, made when it is new. */
+/** Sets the attributes of the named element in a chart and returns it. Creates the element if it does not exist. */
 function draw(chart: Element, name: string, tag: string, attributes: Record<string, string | number>): SVGElement {
   const found = [...chart.children].find((child) => child.getAttribute('data-name') === `${tag} ${name}`);
   const element = (found ?? document.createElementNS('http://www.w3.org/2000/svg', tag)) as SVGElement;

@@ -1,4 +1,4 @@
-// Serves the page, and is the till of a café: some sales a second, for the page to show.
+// Serves the page, and simulates a café's cash register by inserting a few sales per second.
 import { Auth, createClient } from '@kalamdb/client';
 import { server, servePage } from '../serve.js';
 

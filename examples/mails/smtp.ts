@@ -1,4 +1,4 @@
-// Sends one mail by SMTP: to smtps://user:password@host, or without TLS and login to a relay at smtp://host.
+// Sends one email by SMTP, to smtps://user:password@host, or to a relay at smtp://host without TLS or a login.
 import { randomUUID } from 'node:crypto';
 import { connect } from 'node:net';
 import { createInterface } from 'node:readline';
@@ -11,7 +11,7 @@ export interface Letter {
   text: string;
 }
 
-/** The server will never take mail for this recipient. */
+/** The recipient is invalid or was rejected permanently, so a retry cannot succeed. */
 export class Undeliverable extends Error {}
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');
@@ -20,7 +20,7 @@ const format = ({ from, to, subject, text }: Letter) => [
   `From: ${from}`, `To: ${to}`, `Subject: =?UTF-8?B?${base64(subject)}?=`,
   `Date: ${new Date().toUTCString().replace('GMT', '+0000')}`, `Message-ID: <${randomUUID()}@${from.split('@')[1]}>`,
   'MIME-Version: 1.0', 'Content-Type: text/plain; charset=utf-8', 'Content-Transfer-Encoding: base64', '',
-  ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!, // so no line is long, or begins with a dot
+  ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!, // no line is too long or starts with a dot
 ].join('\r\n');
 
 export async function send({ protocol, hostname: host, port, username, password }: URL, letter: Letter): Promise<void> {
@@ -36,7 +36,10 @@ export async function send({ protocol, hostname: host, port, username, password 
   socket.setTimeout(20_000, () => socket.destroy(new Error(`${host} does not answer`)));
   const lines = createInterface({ input: socket, crlfDelay: Infinity })[Symbol.asyncIterator]();
 
-  /** Sends a command, and reads the answer: in all lines of it but the last a dash follows the code. */
+  /**
+   * Sends a command and checks the reply code. In a multi-line reply, every line but the last has a dash after the
+   * code.
+   */
   async function say(command: string | null, expected: '2' | '3' = '2'): Promise<void> {
     if (command !== null) {
       socket.write(`${command}\r\n`);
@@ -60,7 +63,7 @@ export async function send({ protocol, hostname: host, port, username, password 
     await say(`RCPT TO:<${letter.to}>`);
     await say('DATA', '3');
     await say(`${format(letter)}\r\n.`);
-    await say('QUIT').catch(() => undefined); // the mail was taken
+    await say('QUIT').catch(() => undefined); // the server has already accepted the email
   } finally {
     socket.destroy();
   }

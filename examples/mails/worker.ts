@@ -1,5 +1,5 @@
-// Sends the mails that accounts need. Each is a message of the topic auth.mails, which is acknowledged when the mail
-// server has taken it: so none is lost, and after a crash one may be sent twice.
+// Sends account emails. Each is a message in the topic auth.mails, and is acknowledged after the mail server has
+// accepted it. No email is lost, but one may be sent twice after a crash.
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 import { send, Undeliverable } from './smtp.js';
 
@@ -24,7 +24,8 @@ interface Mail {
   expires_at: string;
 }
 
-// Your own words go here. Behind the # a token reaches no server's log.
+// Customize the texts here. Tokens are in the URL fragment, which browsers do not send, so they stay out of server
+// logs.
 const ignore = 'If that was not you, ignore this mail.';
 const letters = {
   confirm: (token: string) => ({
@@ -52,11 +53,11 @@ await runConsumer<Mail>({
   stopSignal: stop.signal,
   async onChange(_, { data: { type, email, token, expires_at } }) {
     if (Date.parse(expires_at) < Date.now()) {
-      return; // its link is of no use any more
+      return; // the link has already expired
     }
     await send(smtp, { from, to: email, ...letters[type](token) }).catch((error: Error) => {
       if (!(error instanceof Undeliverable)) {
-        throw error; // it is tried again
+        throw error; // the worker retries the message
       }
       console.error(`a mail is not sent: ${error.message}`);
     });
