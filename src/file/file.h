@@ -1,34 +1,37 @@
-/* Files of FILE columns: what a reference says, how content comes in, how it is kept.
+/* Files of FILE columns: references, uploads and stored records.
  *
- * A row holds a reference, a JSON object that clients read (struct kl_file). The content lies in the storage of the
- * partition, below the partition's folder. Between them stands a record in the store, in the partition's own range of
- * keys, so that it is read, backed up and erased with the rows:
+ * A row holds a reference, which is a JSON object that clients read (struct kl_file). The content is in the partition's
+ * storage, under the partition's directory. A record in the store links the two. It is in the partition's own key
+ * range, so it is read, backed up and erased together with the rows. All keys are in the idx column family and start
+ * with scope | table id u32:
  *
- *   idx   scope | table id u32 | 'f' | file id i64                -> record of the file (below)
- *   idx   scope | table id u32 | 'u' | file id i64 | column id u32 | _seq i64   -> empty: this row names it there
- *   idx   scope | table id u32 | 'c' | SHA-256 | file id i64      -> empty: it has this content
- *   idx   scope | table id u32 | 'd' | due ms u64 | file id i64   -> empty: then look whether a row still names it
- *   idx   scope | table id u32 | 'n'                              -> u64 le: files that were ever made here
- *   idx   scope | table id u32 | 'b'                              -> u64 le: bytes of all 'f'; missing: to be summed up
- *   idx   scope | table id u32 | 'b' | uploader                   -> u64 le: bytes of his 'f'; missing: 0
+ *   'f' | file id i64                             -> the file's record (see below)
+ *   'u' | file id i64 | column id u32 | _seq i64  -> empty: this row references the file in this column
+ *   'c' | SHA-256 | file id i64                   -> empty: the file has this content
+ *   'd' | due time in ms u64 | file id i64        -> empty: at that time, check whether a row still references the file
+ *   'n'                                           -> u64 le: number of files ever created in the partition
+ *   'b'                                           -> u64 le: total size of all files; recomputed if missing
+ *   'b' | uploader                                -> u64 le: total size of that uploader's files; 0 if missing
  *
- * Record, version 1: u8 version | u8 flags (1: no row has named it yet) | u64 le size | u64 le XXH3 | SHA-256 |
- *                    s folder | s name | s type | s storage id | s path | [s uploader]   (s: LEB128 length and bytes)
+ * Record format, version 1 (s is a LEB128 length followed by that many bytes):
  *
- * A file comes in four steps. A crash after any of them leaves at most a record without a row, which the next start
- * removes, with whatever lies at its path.
+ *   u8 version | u8 flags (1: not yet referenced by a row) | u64 le size | u64 le XXH3 | SHA-256 |
+ *   s subdirectory | s name | s type | s storage id | s path | [s uploader]
  *
- *   1  stage     content goes into a local file, piece by piece; size, digest and type are known at its end
- *   2  reserve   a commit writes the record ('f', flag 1) and an entry 'd' for the next start
- *   3  put       the content goes to the storage
- *   4  name      the commit of the row writes 'u' and 'c' and clears the flag
+ * An upload has four steps. A crash after any of them leaves at most a record without a row. The next startup deletes
+ * that record and any object at its path.
  *
- * Content that the partition has already is not put again: its record names the path of the other. A row that goes
- * takes its entry 'u' with it and leaves an entry 'd' for the end of the table's retention. A file that no row names
- * then goes; its content goes with the last record that has it. A file with an uploader has no entry 'c' and shares
- * its content with no other: nobody is to learn what others have uploaded.
+ *   1  stage      The content is streamed to a local file, which determines its size, digest and type.
+ *   2  reserve    A commit writes the record ('f', flag 1) and a 'd' entry that is due at the next startup.
+ *   3  put        The content is written to the storage.
+ *   4  reference  The commit of the row writes 'u' and 'c', and clears the flag.
  *
- * Nothing here knows of tables' definitions, users or threads. */
+ * Content that the partition already has is not stored again; the new record points to the existing path. Deleting a
+ * row deletes its 'u' entry and adds a 'd' entry for the end of the table's retention period. If no row references the
+ * file at that time, its record is deleted, and the content is deleted with the last record that points to it. A file
+ * with an uploader has no 'c' entry and never shares content, so that users cannot find out what others have uploaded.
+ *
+ * This module does not depend on table definitions, users or threads. */
 #ifndef KL_FILE_H
 #define KL_FILE_H
 
@@ -40,95 +43,119 @@
 
 struct kl_file {
     int64_t id;
-    struct kl_slice sub;  /* its folder: f0001 */
-    struct kl_slice name; /* as the client calls it: UTF-8 without control characters */
+    struct kl_slice sub;  /* subdirectory of the file, such as "f0001" */
+    struct kl_slice name; /* file name from the client: UTF-8 without control characters */
     struct kl_slice mime;
     uint64_t size;
-    uint64_t checksum; /* XXH3 */
+    uint64_t checksum; /* 64-bit XXH3 of the content */
     uint8_t sha256[KL_FILE_SHA_BYTES];
-    struct kl_slice storage_id, path; /* of its content */
-    struct kl_slice uploader; /* a user whom the policies of its table bind; empty: it counts for its partition alone */
-    bool is_new;              /* no row has named it yet */
+    struct kl_slice storage_id, path; /* location of the content */
+    /* user subject to the table's policies who uploaded the file; if empty, the file counts only toward its
+     * partition */
+    struct kl_slice uploader;
+    bool is_new; /* no row has referenced the file yet */
 };
 
-/* What to do where a file is wanted, as a hint. */
+/* The error hint for a statement that needs an uploaded file but has none. */
 #define KL_FILE_HINT                                                                                                   \
     "Send the file with the statement: FILE(\"name\") stands for the part file:name of a multipart request. In "       \
     "TypeScript that is queryWithFiles()."
 
 /* ---- references (reference.c) ---- */
+/* Appends the JSON reference that a row stores for the file. */
 void kl_file_put_reference(const struct kl_file *f, struct kl_buf *out);
-/* The id that a reference names: of any JSON object that has one. False: it is none. */
+/* Extracts the file id from a reference, which can be any JSON object with an "id" member. Returns false if there is no
+ * valid id. */
 bool kl_file_reference_id(struct kl_slice json, int64_t *ret);
-/* "<id>-<letters and digits of the name>.<ending>", or "<id>.<ending>": how its object and its address are called. */
+/* Appends the name used for the file's object and URL: "<id>-<slug of the name>.<extension>", or "<id>.<extension>" if
+ * the slug is empty. */
 void kl_file_put_stored_name(const struct kl_file *f, struct kl_buf *out);
-/* The id in a stored name, or a bare one. */
+/* Parses the file id from a stored name or a bare id. Returns false if the name does not start with a valid id. */
 bool kl_file_stored_id(struct kl_slice name, int64_t *ret);
 
-/* ---- links that work without a login (link.c) ---- */
+/* ---- signed links, which work without a login (link.c) ---- */
 #define KL_FILE_KEY_BYTES 32
-/* Before anything else here. origin: what addresses begin with, which outlives all; NULL: they are relative. Links
- * of the previous key stay good. */
+/* Sets the signing keys. Call it before the other link functions. Links signed with the previous key remain valid.
+ * `origin` is the prefix of all links and must remain valid for the life of the process; NULL makes links relative. */
 void kl_file_links_start(
     const uint8_t key[KL_FILE_KEY_BYTES], const uint8_t previous_key[KL_FILE_KEY_BYTES], const char *origin);
-/* f: id and name. */
+/* Appends a link to the file that is signed for `user` and expires at expires_s (Unix seconds). Only f->id and f->name
+ * are used. */
 void kl_file_put_link(struct kl_slice user, const struct kl_file *f, int64_t expires_s, struct kl_buf *out);
+/* Returns true if a link's signature is valid under the current or the previous key, and the link has not expired. */
 bool kl_file_check_link(struct kl_slice user, int64_t id, int64_t expires_s, struct kl_slice signature);
 
-/* ---- types (type.c) ---- */
-/* What content is, by its first bytes, its client and its name: the bytes decide where they say anything. The result is
- * a constant or borrows `claimed`. */
+/* ---- media types (type.c) ---- */
+/* Number of leading bytes that are kept for detecting a file's type. */
 #define KL_FILE_HEAD_BYTES 512
+/* Determines a file's media type from its first bytes, the type that the client claims, and its name. Recognized
+ * content takes precedence. The result is a constant or points into `claimed`. */
 struct kl_slice kl_file_type(struct kl_slice head, struct kl_slice claimed, struct kl_slice name);
-/* Type to answer with, so that no browser runs it. ret_inline: it may be shown in place, not only saved. */
+/* Returns the Content-Type for serving a file, replacing types that a browser would execute. Sets *ret_inline if the
+ * browser may display the file instead of downloading it. */
 struct kl_slice kl_file_served_type(struct kl_slice mime, bool *ret_inline);
 
-/* ---- content on its way in (stage.c) ---- */
+/* ---- staging uploads (stage.c) ---- */
 struct kl_file_rules {
-    uint64_t max_bytes;       /* of one file */
-    uint64_t user_bytes;      /* of all files in a user's partitions; 0: any number */
-    uint32_t max_files;       /* of one request */
-    uint32_t folder_files;    /* that lie together */
-    const char *const *types; /* "image/png", or "image/" and a star for all of them; none: any */
+    uint64_t max_bytes;    /* maximum size of one file */
+    uint64_t user_bytes;   /* maximum total size of the files in a user's partitions; 0 means no limit */
+    uint32_t max_files;    /* maximum number of files in one request */
+    uint32_t folder_files; /* number of files per subdirectory */
+    /* allowed media types, such as "image/png" or "image/" followed by a star; if empty, all are allowed */
+    const char *const *types;
     size_t n_types;
     const char *staging_dir;
 };
-/* A local file that is written from front to back. All of it blocks; one thread at a time. */
+/* An upload that is written sequentially to a local file. Its functions block, and only one thread may use it at a
+ * time. */
 struct kl_staged;
-/* name and type as the client gives them; the latter may be empty. */
+/* Creates a staging file for an upload with the name and media type that the client sent; the type may be empty.
+ * `rules` must outlive the upload. The caller frees *ret with kl_staged_free. */
 enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name, struct kl_slice type,
     struct kl_staged **ret, struct kl_err *err);
-void kl_staged_free(struct kl_staged *s); /* removes the file; accepts NULL */
-/* KL_E_FILE_TOO_LARGE, KL_E_DISK_FULL. */
+void kl_staged_free(struct kl_staged *s); /* Frees the upload and deletes its staging file. Accepts NULL. */
+/* Appends bytes to the upload. Returns KL_E_FILE_TOO_LARGE if it exceeds the size limit, and KL_E_DISK_FULL if the disk
+ * is full. */
 enum kl_rc kl_staged_write(struct kl_staged *s, struct kl_slice bytes, struct kl_err *err);
-/* KL_E_INVALID_MIME_TYPE: the rules do not allow what it is. */
+/* Finishes the upload, and determines its digests and media type. Returns KL_E_INVALID_MIME_TYPE if the rules do not
+ * allow that type. */
 enum kl_rc kl_staged_end(struct kl_staged *s, struct kl_err *err);
-/* After its end: name, type, size and digest. The rest is the caller's to fill in. */
+/* Returns the file's metadata, which the upload owns. After kl_staged_end, the name, type, size and digests are set,
+ * and the caller fills in the rest. */
 struct kl_file *kl_staged_file(struct kl_staged *s);
+/* Returns the path of the staging file, which is valid until kl_staged_free. */
 const char *kl_staged_path(const struct kl_staged *s);
 
 /* ---- records (record.c) ---- */
+/* Appends the stored record of a file. */
 void kl_file_encode(const struct kl_file *f, struct kl_buf *out);
-/* Borrows `record`. KL_E_CORRUPT. */
+/* Decodes a file record; the slices in *ret point into `record`. Returns KL_E_CORRUPT if it is malformed. */
 enum kl_rc kl_file_decode(struct kl_slice record, int64_t id, struct kl_file *ret, struct kl_err *err);
-/* Keys; an id, time or _seq of -1 ends the key before it, which makes a prefix. */
+/* Builds the 'f' key of a file's record. In this and the following functions, an id, time or _seq of -1 ends the key
+ * before that part, which yields a prefix. */
 void kl_file_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id);
-/* In a column; for a prefix see kl_file_key_uses. */
+/* Builds the 'u' key for a reference to a file from one column of one row. Use kl_file_key_uses for a prefix. */
 void kl_file_key_use(
     struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id, uint32_t column, int64_t seq);
+/* Builds the prefix of the 'u' keys of all references to a file. */
 void kl_file_key_uses(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id);
-/* Of a key of kl_file_key_use. */
+/* Extracts the file id and the column id from a key built by kl_file_key_use. */
 void kl_file_key_parse_use(struct kl_slice key, int64_t *ret_id, uint32_t *ret_column);
+/* Builds the 'c' key that indexes a file by the SHA-256 of its content. */
 void kl_file_key_content(
     struct kl_key *k, const struct kl_scope *scope, uint32_t table, const uint8_t *sha256, int64_t id);
+/* Builds the 'd' key that schedules a check for remaining references to a file at time `ms` (Unix milliseconds). */
 void kl_file_key_due(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t ms, int64_t id);
+/* Builds the 'n' key of the number of files ever created in a partition. */
 void kl_file_key_count(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
+/* Builds the 'b' key of the total size of a partition's files. */
 void kl_file_key_bytes(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
+/* Builds the 'b' key of the total size of one uploader's files in a partition. */
 void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32_t table, struct kl_slice uploader);
-/* The id or _seq that a key ends with. */
-/* Whether what follows the table's id in a key is that of a file's record. */
+/* Returns true if `rest`, the part of a key after the table id, is that of a file record. */
 static inline bool kl_file_is_record(struct kl_slice rest) { return rest.len == 1 + 8 && rest.ptr[0] == 'f'; }
+/* Returns the file id or _seq in the last eight bytes of a key. */
 int64_t kl_file_key_last(struct kl_slice key);
-#define KL_FILE_DUE_AT_START 0 /* an entry 'd' that only a start looks at */
+#define KL_FILE_DUE_AT_START 0 /* due time of a 'd' entry that is processed only after the next startup */
 
 #endif

@@ -1,6 +1,6 @@
-/* Links to files that work without a login, until they end. Who has made one and which file it opens are part of the
- * address; a keyed digest over both and the end makes it good. What it opens is what its maker may see when it is
- * used. */
+/* Signed links, which give access to a file without a login until they expire. The URL contains the user who created
+ * the link, the file id, the expiration time, and an HMAC over all three. A link gives access only if its creator can
+ * see the file at the time of use. */
 #include "file/file.h"
 
 #include <openssl/crypto.h>
@@ -11,7 +11,7 @@
 static struct {
     uint8_t key[KL_FILE_KEY_BYTES], previous_key[KL_FILE_KEY_BYTES];
     const char *origin;
-} links; /* constant once the server serves */
+} links; /* set at startup and read-only afterward */
 
 void kl_file_links_start(
     const uint8_t key[KL_FILE_KEY_BYTES], const uint8_t previous_key[KL_FILE_KEY_BYTES], const char *origin) {

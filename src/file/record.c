@@ -1,4 +1,4 @@
-/* Keys and records of files. Formats: file.h. */
+/* Keys and records of files. file.h describes the formats. */
 #include "file/file.h"
 
 #define IS_NEW 1
@@ -56,7 +56,8 @@ static void begin_key(struct kl_key *k, const struct kl_scope *scope, uint32_t t
     put_bytes(k, &kind, 1);
 }
 
-/* False: the key ends here. */
+/* Appends v in big-endian order and returns true. If v is negative, appends nothing and returns false, which ends the
+ * key. */
 static bool put_number(struct kl_key *k, int64_t v) {
     uint64_t be = __builtin_bswap64((uint64_t)v);
     if (v >= 0) {

@@ -1,4 +1,4 @@
-/* References as rows hold them, and the names under which files are stored and asked for. */
+/* The JSON references that rows store, and the names under which files are stored and requested. */
 #include "file/file.h"
 
 #include "base/json.h"
@@ -46,7 +46,7 @@ static bool is_alphanumeric(char c) {
 
 static char lower(char c) { return c >= 'A' && c <= 'Z' ? (char)(c + 32) : c; }
 
-/* What follows the last slash of either kind. */
+/* Returns the part of a name after the last slash or backslash. */
 static struct kl_slice base_name(struct kl_slice name) {
     size_t from = name.len;
     while (from > 0 && name.ptr[from - 1] != '/' && name.ptr[from - 1] != '\\') {
@@ -55,7 +55,8 @@ static struct kl_slice base_name(struct kl_slice name) {
     return kl_slice_from(name, from);
 }
 
-/* Takes it off the name. "bin" where there is none, or one that no file system should see. */
+/* Removes the extension from *name and returns it. Returns "bin" if the extension is missing, too long or not
+ * alphanumeric. */
 static struct kl_slice take_ending(struct kl_slice *name) {
     const char *dot = name->len > 0 ? memrchr(name->ptr, '.', name->len) : NULL;
     struct kl_slice ending = dot != NULL ? kl_slice_from(*name, (size_t)(dot + 1 - name->ptr)) : KL_SLICE_NONE;
@@ -69,7 +70,8 @@ static struct kl_slice take_ending(struct kl_slice *name) {
     return good ? ending : KL_S("bin");
 }
 
-/* Lower-case letters and digits with single dashes between them. */
+/* Converts a name to lowercase letters and digits separated by single dashes. Returns the length of the result, which
+ * is not NUL-terminated. */
 static size_t make_slug(struct kl_slice name, char out[SLUG_MAX]) {
     size_t n = 0, seen = 0;
     for (size_t i = 0; i < name.len && seen < SLUG_MAX; i++) {

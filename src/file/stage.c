@@ -1,4 +1,4 @@
-/* Content on its way in: a local file, of which size, digest and type are known at the end. */
+/* Stages an upload in a local file, and determines its size, digests and media type. */
 #include "file/file.h"
 #include "os/os.h"
 
@@ -12,7 +12,7 @@
 struct kl_staged {
     const struct kl_file_rules *rules;
     struct kl_file file;
-    char *path, *name, *type; /* type: as the client says */
+    char *path, *name, *type; /* `type` is the media type that the client claims */
     int fd;
     EVP_MD_CTX *digest;
     XXH3_state_t *checksum;
@@ -22,13 +22,15 @@ struct kl_staged {
 
 /* ---- names ---- */
 
-/* Control characters, and those that turn the direction of what follows: "invoice<U+202E>fdp.exe" reads as a PDF. */
+/* Returns true for control characters and for characters that change the text direction, with which
+ * "invoice<U+202E>fdp.exe" would look like a PDF. */
 static bool is_control(uint32_t code) {
     return code < 0x20 || (code >= 0x7f && code < 0xa0) || (code >= 0x202a && code <= 0x202e) ||
            (code >= 0x2066 && code <= 0x2069);
 }
 
-/* Without control characters and broken UTF-8, cut between two characters. */
+/* Returns a copy of a file name without control characters and invalid UTF-8, truncated to KL_FILE_NAME_MAX bytes at a
+ * character boundary. The caller frees it. */
 static char *clean_name(struct kl_slice given) {
     struct kl_buf out = {.limit = KL_FILE_NAME_MAX + 1};
     while (given.len > 0) {
@@ -86,7 +88,7 @@ void kl_staged_free(struct kl_staged *s) {
     if (s->fd >= 0) {
         close(s->fd);
     }
-    unlink(s->path); /* it may have moved to a storage */
+    unlink(s->path); /* can fail harmlessly if the file was moved to a storage */
     EVP_MD_CTX_free(s->digest);
     XXH3_freeState(s->checksum);
     free(s->path);
@@ -118,7 +120,7 @@ enum kl_rc kl_staged_write(struct kl_staged *s, struct kl_slice bytes, struct kl
     return KL_OK;
 }
 
-/* ---- the end ---- */
+/* ---- finishing ---- */
 
 static bool is_allowed(const struct kl_file_rules *r, struct kl_slice type) {
     for (size_t i = 0; i < r->n_types; i++) {

@@ -1,11 +1,12 @@
-/* What a file is. Its first bytes decide; who sends it decides only between types that begin alike. */
+/* Detects the media type of a file from its first bytes. The type that the client claims only chooses between formats
+ * that share a signature, or applies if the content is not recognized. */
 #include "file/file.h"
 
 struct mark {
     const char *type;
     size_t at;
     struct kl_slice bytes;
-    const char *kin; /* types that begin alike: their beginning, or NULL */
+    const char *kin; /* prefix of other media types that can have the same signature, or NULL */
 };
 
 static const struct mark marks[] = {
@@ -29,7 +30,7 @@ static const struct mark marks[] = {
              "ELF"),
         NULL},
     {"audio/mpeg", 0, KL_S("ID3"), NULL},
-    {"audio/mpeg", 0, KL_S("\xff\xfb"), "application/"}, /* frames of layer III without a tag before them */
+    {"audio/mpeg", 0, KL_S("\xff\xfb"), "application/"}, /* MPEG layer III frames without a leading ID3 tag */
     {"audio/mpeg", 0, KL_S("\xff\xfa"), "application/"},
     {"audio/mpeg", 0, KL_S("\xff\xf3"), "application/"},
     {"audio/mpeg", 0, KL_S("\xff\xf2"), "application/"},
@@ -42,7 +43,8 @@ static const struct mark marks[] = {
     {"video/webm", 0, KL_S("\x1a\x45\xdf\xa3"), "video/"},
 };
 
-/* Further bytes that a file must have where a text may begin like a mark: "BMW .." is no image. By the mark. */
+/* Additional bytes that are required for signatures that ordinary text could match; for example, "BMW .." is not an
+ * image. `mark` holds the bytes of the signature. */
 static const struct {
     const char *mark;
     size_t at;
@@ -50,7 +52,7 @@ static const struct {
 } seconds[] = {
     {"WEBP", 0, KL_S("RIFF")}, {"WAVE", 0, KL_S("RIFF")}, {"BM", 6, KL_S("\0\0\0\0")}, {"ID3", 4, KL_S("\0")}};
 
-/* Types that no one can tell by a mark of their own, and that share one with a type of another kind. */
+/* Media types that have no signature of their own, each paired with the detected type whose signature it shares. */
 static const struct {
     const char *mark, *type;
 } also[] = {{"video/mp4", "audio/mp4"}, {"video/mp4", "audio/x-m4a"}, {"video/mp4", "image/heic"},
@@ -99,7 +101,7 @@ static const struct mark *find_mark(struct kl_slice head) {
     return NULL;
 }
 
-/* Text that a browser would run. */
+/* Returns the media type if the content looks like HTML or SVG, which a browser would execute, and NULL otherwise. */
 static const char *find_markup(struct kl_slice head) {
     if (kl_slice_starts_with(head, KL_S("\xef\xbb\xbf"))) {
         head = kl_slice_from(head, 3);
@@ -143,7 +145,7 @@ static struct kl_slice type_of_name(struct kl_slice name) {
     return KL_SLICE_NONE;
 }
 
-/* "type/subtype" of the characters that RFC 6838 allows. */
+/* Returns true if s has the form "type/subtype" and uses only the characters that RFC 6838 allows. */
 static bool is_type(struct kl_slice s) {
     const char *slash = s.len > 0 ? memchr(s.ptr, '/', s.len) : NULL;
     bool good = slash != NULL && slash != s.ptr && slash + 1 < s.ptr + s.len && s.len <= KL_FILE_TYPE_MAX;
@@ -172,7 +174,7 @@ struct kl_slice kl_file_type(struct kl_slice head, struct kl_slice claimed, stru
     return claimed.len == 0 || has_mark(claimed) ? KL_S("application/octet-stream") : claimed;
 }
 
-/* ---- how it is served ---- */
+/* ---- serving ---- */
 
 static bool is_one_of(struct kl_slice type, const char *const *list, size_t n) {
     for (size_t i = 0; i < n; i++) {
@@ -183,7 +185,7 @@ static bool is_one_of(struct kl_slice type, const char *const *list, size_t n) {
     return false;
 }
 
-/* Types are the same in any case of their letters. */
+/* Returns true if the type contains `word`. Media types are case-insensitive. */
 static bool has_word(struct kl_slice type, const char *word) {
     for (size_t i = 0; i < type.len; i++) {
         if (starts_with(kl_slice_from(type, i), word)) {
@@ -198,7 +200,7 @@ static bool ends_with(struct kl_slice type, const char *end) {
     return type.len >= n && starts_with(kl_slice_from(type, type.len - n), end);
 }
 
-/* As a page, or as a part of one. */
+/* Returns true if a browser would execute content of this type, as a page or as part of one. */
 static bool is_run(struct kl_slice type) {
     return has_word(type, "html") || has_word(type, "script") || has_word(type, "css") || ends_with(type, "/xml") ||
            ends_with(type, "+xml") || ends_with(type, "/xsl") || starts_with(type, "multipart/") ||
@@ -208,7 +210,7 @@ static bool is_run(struct kl_slice type) {
 struct kl_slice kl_file_served_type(struct kl_slice mime, bool *ret_inline) {
     static const char *const shown[] = {"image/png", "image/jpeg", "image/gif", "image/webp", "image/bmp", "image/avif",
         "image/heic", "image/heif", "application/pdf", "text/plain"};
-    /* An <img> does not run what an image holds, and needs its type. */
+    /* SVG keeps its type: an <img> element needs the type, and does not execute scripts in the image. */
     if (is_run(mime) && !kl_slice_ieq_str(mime, "image/svg+xml")) {
         *ret_inline = false;
         return KL_S("application/octet-stream");
