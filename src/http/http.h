@@ -1,42 +1,45 @@
-/* What clients of HTTP/1.1 servers share, without sockets: addresses of servers, and their answers. Any thread. */
+/* Socket-independent parts of an HTTP/1.1 client: parsing of server URLs and of responses. Can be used from any
+ * thread. */
 #ifndef KL_HTTP_H
 #define KL_HTTP_H
 
 #include "base/base.h"
 
-/* ---- url.c: where a server is ---- */
+/* ---- url.c: server addresses ---- */
 struct kl_url {
     bool tls;
     uint16_t port;
-    char host[256];      /* as it is resolved: without brackets */
-    char authority[272]; /* as it is written: host:port, [::1]:port */
+    char host[256];      /* the host name or IP address to resolve, without brackets */
+    char authority[272]; /* host and port as written in a URL, such as host:port or [::1]:port */
 };
 #define KL_URL_DEFAULT_PORT 8080
 
-/* "http://host:port", "https://…", or without a scheme, which means http for a loopback host and
- * https for any other. Without a port: 443 for https, 8080 for http. A path other
- * than "/" , a query or user:password is refused. */
+/* Parses "http://host:port", "https://host:port", or an address without a scheme. The default scheme is http for a
+ * loopback host and https for any other. The default port is 443 for https and 8080 for http. Returns
+ * KL_E_INVALID_INPUT for a path other than "/", a query or user:password. */
 enum kl_rc kl_url_parse(struct kl_slice text, struct kl_url *ret, struct kl_err *err);
-/* Several with commas between them, which lead to the same database. */
+/* Maximum number of addresses in a list. */
 #define KL_URLS_MAX 16
+/* Parses a comma-separated list of addresses of servers that belong to the same database. */
 enum kl_rc kl_url_parse_list(struct kl_slice text, struct kl_url ret[KL_URLS_MAX], size_t *ret_n, struct kl_err *err);
-/* One from host and port (0: the default one). */
+/* Builds a URL from a host and a port, where port 0 selects the default. Uses TLS unless the host is a loopback
+ * address. */
 enum kl_rc kl_url_from_host(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err);
-/* localhost, 127.0.0.1, ::1: the only places that a local token may be sent to. */
+/* Returns whether the host is localhost, 127.0.0.1 or ::1. A local token may be sent only to these hosts. */
 bool kl_url_is_local(const struct kl_url *url);
 
-/* ---- response.c: an answer, fed in pieces of any size ---- */
+/* ---- response.c: an incremental response parser ---- */
 #define KL_HTTP_MAX_HEAD (64 * 1024)
-#define KL_HTTP_MAX_LINE 1024 /* of a chunk's size, with its extensions */
+#define KL_HTTP_MAX_LINE 1024 /* maximum length of a chunk-size line, including extensions */
 #define KL_HTTP_MAX_TRAILER (16 * 1024)
 
 enum kl_http_state {
     KL_HTTP_HEAD,
-    KL_HTTP_BODY, /* `left` more bytes */
+    KL_HTTP_BODY, /* reading a body of known length, of which `left` bytes remain */
     KL_HTTP_BODY_TO_END,
     KL_HTTP_CHUNK_SIZE,
     KL_HTTP_CHUNK_DATA,
-    KL_HTTP_CHUNK_END, /* the line end after the data */
+    KL_HTTP_CHUNK_END, /* reading the line break after a chunk's data */
     KL_HTTP_TRAILER,
     KL_HTTP_DONE,
 };
@@ -46,20 +49,25 @@ struct kl_http {
     int status;
     bool keep_alive;
     uint64_t left;
-    size_t trailer; /* bytes seen */
+    size_t trailer; /* number of trailer bytes read so far */
     struct kl_buf head, line, body;
 };
+/* Initializes a parser that accepts bodies of at most `max_body` bytes. The caller frees it with kl_http_deinit. */
 void kl_http_init(struct kl_http *h, size_t max_body);
+/* Frees the parser's buffers. */
 void kl_http_deinit(struct kl_http *h);
-void kl_http_reset(struct kl_http *h); /* for the next response */
-/* Consumes bytes until the response is complete (state DONE) or the input ends; what follows is
- * not touched. */
+void kl_http_reset(struct kl_http *h); /* Resets the parser for the next response, and keeps its buffers. */
+/* Consumes input until the response is complete (state KL_HTTP_DONE) or the input ends, and stores the number of bytes
+ * consumed in *ret_used. Returns KL_E_CORRUPT for a malformed response, or KL_E_TOO_LARGE if a limit is exceeded. */
 enum kl_rc kl_http_feed(struct kl_http *h, struct kl_slice in, size_t *ret_used, struct kl_err *err);
-/* The connection ended: completes a body without a length, fails anything else that is not done. */
+/* Signals that the connection has closed. This completes a body without a length. Returns KL_E_IO for any other
+ * incomplete response. */
 enum kl_rc kl_http_end(struct kl_http *h, struct kl_err *err);
-/* Value of a header of a finished head; none: ptr NULL. */
+/* Returns the value of a header, borrowed from the parser. The pointer is NULL if the header is absent or the header
+ * section is incomplete. */
 struct kl_slice kl_http_header(const struct kl_http *h, const char *name);
-/* The next header of *rest, which begins as kl_buf_view(&h->head). False: there are no more. */
+/* Reads the next header from *rest, which the caller initializes to kl_buf_view(&h->head). Returns false if there are
+ * no more headers. */
 bool kl_http_next_header(struct kl_slice *rest, struct kl_slice *ret_name, struct kl_slice *ret_value);
 
 #endif

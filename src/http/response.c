@@ -1,10 +1,10 @@
-/* Reads one HTTP/1.1 response from pieces of any size. No socket, no allocation that the peer
- * could size beyond the limits: head 64 KiB, body as the caller says.
+/* Parses one HTTP/1.1 response incrementally, from input of any size. The peer cannot cause allocations beyond the
+ * limits: 64 KiB for the header section, and the caller's limit for the body.
  *
- * Framing follows RFC 9112 section 6.3: no body after 101, 204 and 304; then chunked; then
- * Content-Length; then all up to the end of the connection. A response with both, with two
- * different lengths, or with a length that is not a plain number is refused, since client and
- * proxy could disagree about where it ends. 1xx responses other than 101 are skipped. */
+ * Framing follows RFC 9112 section 6.3, in this order: no body for status 101, 204 and 304; chunked encoding;
+ * Content-Length; and otherwise all data until the connection closes. A response is rejected if it has both chunked
+ * encoding and a length, two different lengths, or a length that is not a plain number, because the client and a proxy
+ * could disagree about where it ends. 1xx responses other than 101 are skipped. */
 #include "http/http.h"
 
 void kl_http_init(struct kl_http *h, size_t max_body) {
@@ -31,7 +31,7 @@ void kl_http_reset(struct kl_http *h) {
     h->trailer = 0;
 }
 
-/* The line at the start of *rest without its end; moves *rest behind it. */
+/* Returns the first line of *rest without its line break, and advances *rest to the next line. */
 static struct kl_slice take_line(struct kl_slice *rest) {
     const char *lf = memchr(rest->ptr, '\n', rest->len);
     size_t n = lf ? (size_t)(lf - rest->ptr) : rest->len;
@@ -56,7 +56,7 @@ bool kl_http_next_header(struct kl_slice *rest, struct kl_slice *ret_name, struc
     return false;
 }
 
-/* The next header named `name` at or after *rest. */
+/* Finds the next header named `name` in *rest, and advances *rest past it. Returns false if there is none. */
 static bool next_header(struct kl_slice *rest, const char *name, struct kl_slice *ret) {
     struct kl_slice found;
     while (kl_http_next_header(rest, &found, ret)) {
@@ -72,7 +72,7 @@ struct kl_slice kl_http_header(const struct kl_http *h, const char *name) {
     return h->state != KL_HTTP_HEAD && next_header(&rest, name, &value) ? value : KL_SLICE_NONE;
 }
 
-/* "close, upgrade": whether a comma-separated list names the word. */
+/* Returns whether a comma-separated list, such as "close, upgrade", contains `word`, ignoring case. */
 static bool list_has(struct kl_slice list, const char *word) {
     while (list.len > 0) {
         const char *comma = memchr(list.ptr, ',', list.len);
@@ -85,6 +85,7 @@ static bool list_has(struct kl_slice list, const char *word) {
     return false;
 }
 
+/* Parses the status line, and sets the status code and the HTTP version's default for keep-alive. */
 static enum kl_rc parse_status(struct kl_http *h, struct kl_slice line, struct kl_err *err) {
     static const char want[] = "HTTP/1.";
     bool ok = line.len >= 12 && memcmp(line.ptr, want, sizeof(want) - 1) == 0 &&
@@ -118,7 +119,7 @@ static enum kl_rc parse_length(struct kl_http *h, struct kl_slice rest, bool *re
     return KL_OK;
 }
 
-/* The head is complete: decides how the body is framed. */
+/* Parses the complete header section, and determines how the body is framed. */
 static enum kl_rc parse_head(struct kl_http *h, struct kl_err *err) {
     struct kl_slice rest = kl_buf_view(&h->head), value;
     KL_TRY(parse_status(h, take_line(&rest), err));
@@ -157,8 +158,8 @@ static enum kl_rc parse_head(struct kl_http *h, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Looks for the empty line only where new bytes are, so that a head fed byte by byte costs its
- * length. */
+/* Appends input to the header section, and parses the section once it is complete. Only new bytes are checked for the
+ * terminating empty line, so the cost is linear even if the input arrives byte by byte. */
 static enum kl_rc feed_head(struct kl_http *h, struct kl_slice in, size_t *ret_used, struct kl_err *err) {
     for (size_t i = 0; i < in.len; i++) {
         kl_buf_putc(&h->head, in.ptr[i]);
@@ -193,6 +194,7 @@ static enum kl_rc feed_data(struct kl_http *h, struct kl_slice in, size_t *ret_u
     return KL_OK;
 }
 
+/* Parses the chunk-size line in h->line, ignoring any extensions. A size of zero starts the trailer. */
 static enum kl_rc parse_chunk_size(struct kl_http *h, struct kl_err *err) {
     struct kl_slice line = kl_buf_view(&h->line);
     uint64_t size = 0;
@@ -212,7 +214,7 @@ static enum kl_rc parse_chunk_size(struct kl_http *h, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A whole line is in h->line. */
+/* Processes the complete line in h->line, which is a chunk size, the end of a chunk, or a trailer line. */
 static enum kl_rc chunk_line(struct kl_http *h, struct kl_err *err) {
     if (h->state == KL_HTTP_CHUNK_SIZE) {
         return parse_chunk_size(h, err);
@@ -227,6 +229,7 @@ static enum kl_rc chunk_line(struct kl_http *h, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Appends input to the current line of the chunked framing, and processes the line once it is complete. */
 static enum kl_rc feed_line(struct kl_http *h, struct kl_slice in, size_t *ret_used, struct kl_err *err) {
     const char *lf = memchr(in.ptr, '\n', in.len);
     size_t n = lf ? (size_t)(lf - in.ptr) : in.len;

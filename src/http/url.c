@@ -1,5 +1,5 @@
-/* Addresses of servers: a deliberately small part of RFC 3986, since a KalamDB server lives at the
- * root of its authority. Pure; any thread. */
+/* Parses server addresses. Only a small subset of RFC 3986 is supported, because a KalamDB server is always at the root
+ * path of its host. The functions are pure and thread-safe. */
 #include "http/http.h"
 
 #include <stdio.h>
@@ -10,7 +10,8 @@ static bool is_loopback(struct kl_slice host) {
 
 bool kl_url_is_local(const struct kl_url *url) { return is_loopback(kl_slice_str(url->host)); }
 
-/* Only what may stand in a host name or an IP address: nothing that could add a header line. */
+/* Returns whether `host` is non-empty and contains only characters of host names and IP addresses. This prevents header
+ * injection. */
 static bool host_ok(struct kl_slice host) {
     for (size_t i = 0; i < host.len; i++) {
         char c = host.ptr[i];
@@ -23,7 +24,8 @@ static bool host_ok(struct kl_slice host) {
     return host.len > 0;
 }
 
-/* port 0: the one where servers are found, a proxy for TLS and the server itself for plain HTTP. */
+/* Validates the host and port, and stores them in `ret`. Port 0 selects the default: 443 for TLS, which a proxy usually
+ * serves, and the server's own port for plain HTTP. */
 static enum kl_rc fill(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err) {
     port = port != 0 ? port : ret->tls ? 443 : KL_URL_DEFAULT_PORT;
     if (!host_ok(host) || host.len >= sizeof(ret->host)) {
@@ -50,7 +52,7 @@ enum kl_rc kl_url_from_host(struct kl_slice host, int port, struct kl_url *ret, 
     return KL_OK;
 }
 
-/* "host", "host:port", "[v6]", "[v6]:port". Port 0: none is given. */
+/* Splits "host", "host:port", "[v6]" or "[v6]:port" into host and port. Sets *ret_port to 0 if there is no port. */
 static enum kl_rc split_authority(struct kl_slice text, struct kl_slice *ret_host, int *ret_port, struct kl_err *err) {
     struct kl_slice rest;
     if (text.len > 0 && text.ptr[0] == '[') {
