@@ -1,8 +1,9 @@
-/* Subscriptions that read another user's rows: EXECUTE AS USER 'alice' (SELECT ..).
+/* Subscriptions that read another user's rows: EXECUTE AS USER 'alice' (SELECT ...).
  *
- * The right to act as that user is checked when the subscription begins, and by the same loop whenever the user is
- * changed or dropped. The change is committed before the loop is told, so a subscription that began with the old
- * right is found. A change of the client's own user ends all its subscriptions: see system_live.c. */
+ * The permission to act as that user is checked when the subscription starts, and again on the same event loop whenever
+ * the user is changed or dropped. The change is committed before the loop is notified, so the second check finds every
+ * subscription that started under the old permission. A change to the client's own user ends all its subscriptions; see
+ * system_live.c. */
 #include "live/internal.h"
 
 #define CHECK_BYTES ((size_t)1 << 20)
@@ -24,7 +25,7 @@ enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscr
     return kl_engine_act_as(c->hub->live->engine, ret, *ret_as, arena, err);
 }
 
-/* ---- a user was changed or dropped ---- */
+/* ---- checks after a user was changed or dropped ---- */
 
 struct check {
     struct kl_task task;
@@ -44,6 +45,8 @@ static struct kl_live__sub *find_acting(const struct kl_live_client *c, struct k
     return NULL;
 }
 
+/* Ends the client's subscriptions that act as `user` if that is no longer permitted. Otherwise applies the user's
+ * current claims to them. */
 static void check_client(struct kl_live_client *c, struct kl_slice user) {
     struct kl_live__sub *s = find_acting(c, user);
     if (s == NULL) {
@@ -68,7 +71,7 @@ static void run_check(struct kl_task *t) {
     struct check *x = KL_CONTAINER_OF(t, struct check, task);
     kl_live__hub_begin(x->hub);
     for (struct kl_live_client *c = x->hub->clients; c != NULL; c = c->next) {
-        if (c->role > KL_ROLE_USER) { /* role `user` can act as nobody else */
+        if (c->role > KL_ROLE_USER) { /* the role `user` cannot act as another user */
             check_client(c, kl_slice(x->user, x->user_len));
         }
     }

@@ -1,31 +1,33 @@
-/* How a subscription gets from one state to the next: it joins, loads, falls behind and catches up. All on its loop.
+/* State transitions of a subscription: joining, loading, falling behind and catching up. Everything here runs on the
+ * subscription's event loop.
  *
- * Nothing is dropped for a subscriber that misses changes. Its subscription moves to BEHIND, and a load reads from
- * storage what has changed since its cursor: a resume that the server does by itself. It falls behind when
+ * A subscriber that misses changes does not lose them. Its subscription moves to BEHIND, and a load reads the changes
+ * since its cursor from storage, like a resume that the server starts by itself. A subscription falls behind when:
  *
- *   - its client's output queue is full                 kl_live__sub_deliver
- *   - its loop has too many change batches to deliver   KL_LIVE__LOST, from change_batch.c
- *   - more changes arrived during a load than are kept  kl_live__load_lose
- *   - a load's snapshot grew too old                    break_off_load
- *   - a commit changes the sets of its policies         KL_LIVE__SETS_CHANGED, from guarded.c
- *   - its policies take long for a changed row          KL_LIVE__LOST, from match_changes.c
- *   - its user has had his share of the writer's time   the same
- *   - its table was altered                             kl_live__sub_table_altered
+ *   - the client's output queue is full                      kl_live__sub_deliver
+ *   - the event loop has too many undelivered batches        KL_LIVE__LOST, from change_batch.c
+ *   - too many changes arrive during a load to be buffered   kl_live__load_drop_buffered
+ *   - the snapshot of a load expires                         interrupt_load
+ *   - a commit changes the policy sets                       KL_LIVE__SETS_CHANGED, from policies.c
+ *   - the policies take too long for a changed row           KL_LIVE__LOST, from match_changes.c
+ *   - the user has used up a quota of writer time            KL_LIVE__LOST, from match_changes.c
+ *   - the table is altered                                   kl_live__sub_table_altered
  *
- * To catch up it takes a slot among the loads of its loop, then a sync point at the writer, then the load reads.
- * Waiting for a slot holds no snapshot. */
+ * To catch up, a subscription acquires a load slot on its event loop, requests a sync point from the writer thread, and
+ * then starts the load. It holds no snapshot while it waits for a slot. */
 #include "live/load.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TRIES_MAX 50 /* to join while the table's schema keeps changing */
+#define TRIES_MAX 50 /* maximum number of attempts to join while the table's schema keeps changing */
 
 static void on_synced(struct kl_live__sync_point *p);
 
-/* ---- continuing ---- */
+/* ---- advancing a subscription ---- */
 
-/* Whether its client has rows, or asked for them. */
+/* Returns true if the subscription needs a load, because the client requested the initial rows or has already
+ * started. */
 static bool has_rows(const struct kl_live__sub *s) { return s->snapshot || s->flags & KL_LIVE__SUB_STARTED; }
 
 static void on_slot(struct kl_live__sub *s) {
@@ -92,7 +94,7 @@ void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t se
 
 /* ---- altered tables ---- */
 
-/* The table of the query is gone, perhaps with another of that name in its place by now. */
+/* Returns true if table `old` has been dropped, even if another table now has the same name. */
 static bool is_dropped(struct kl_live *l, const struct kl_table *old, const struct kl_live__query *now) {
     if (old == NULL) {
         return false;
@@ -103,7 +105,8 @@ static bool is_dropped(struct kl_live *l, const struct kl_table *old, const stru
     return gone || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id);
 }
 
-/* A column of the table, or one of KL_COL_..; a column that was dropped and added again is another one. */
+/* Returns true if column `a` of `t` and column `b` of `u` have the same id and type, or are the same system column
+ * (KL_COL_*). A column that was dropped and added again counts as different. */
 static bool is_same_column(const struct kl_table *t, int a, const struct kl_table *u, int b) {
     if (a < 0 || b < 0) {
         return a == b;
@@ -113,20 +116,21 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
            x.dim == y.dim;
 }
 
-/* The schema that the client was told and the rows that it has are still those of a fresh SELECT. */
+/* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */
 static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     const struct kl_plan_live *p = a->live, *q = b->live;
     bool same = p->n_cols == q->n_cols && p->n_slots == q->n_slots && a->guard == NULL && b->guard == NULL;
     for (size_t i = 0; same && i < p->n_cols; i++) {
         same = kl_slice_eq(p->desc[i].name, q->desc[i].name) && p->desc[i].flags == q->desc[i].flags;
     }
-    for (size_t i = 0; same && i < p->n_slots; i++) { /* columns that the filter reads or the rows hold */
+    for (size_t i = 0; same && i < p->n_slots; i++) {
+        /* the slots are the columns that the filter reads or that the rows contain */
         same = is_same_column(a->table, p->slots[i], b->table, q->slots[i]);
     }
     return same;
 }
 
-/* Binds with the session that the subscription would get now. */
+/* Binds the query again, with the session that the subscription would get if it started now. */
 static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_session session = kl_live__client_session(s->client);
@@ -139,7 +143,8 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
     return rc;
 }
 
-/* The same text for the altered table. False: that is not possible, and the subscription has ended. */
+/* Binds the query to the altered table and gives the subscription a new group. If that is not possible, ends the
+ * subscription and returns false. */
 static bool rebind_query(struct kl_live__sub *s) {
     struct kl_live_client *c = s->client;
     const struct kl_live__query *old = s->group->query;
@@ -178,7 +183,7 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
         return;
     }
     if (s->state == KL_LIVE__LIVE) {
-        set_cursor(s, KL_MAX(seq, s->cursor)); /* of one that follows another server it may be ahead */
+        set_cursor(s, KL_MAX(seq, s->cursor)); /* on a follower, the cursor may already be past `seq` */
     }
     kl_live__sub_move(s, KL_LIVE__JOINING);
     kl_live__sub_continue(s);
@@ -187,7 +192,7 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
 /* ---- changed claims ---- */
 
 void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
-    struct kl_live__sub **stale = NULL; /* collected first: one that ends changes the map */
+    struct kl_live__sub **stale = NULL; /* collected first, because ending a subscription modifies the map */
     size_t n = 0, cap = 0;
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&c->subs, at)) != NULL;) {
         struct kl_live__sub *s = kl_live__sub_of(at);
@@ -200,7 +205,8 @@ void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_live__sub *s = stale[i];
-        if (!(s->flags & KL_LIVE__SUB_MEMBER)) { /* the writer is about to put it into a group with the old ones */
+        if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
+            /* the writer thread is about to add it to a group with the old claims */
             kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
                 KL_S("Subscription registration failed: the user's claims changed meanwhile, try again"));
             continue;
@@ -221,7 +227,8 @@ static void replace_sets(struct kl_sets **at, struct kl_sets *sets) {
     *at = sets;
 }
 
-/* The changes that arrived meanwhile follow, unless they have to be read. */
+/* Completes a load by sending the changes that were buffered during it. The subscription becomes LIVE, unless changes
+ * were dropped and must be read from storage. */
 static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     for (size_t i = 0; i < ld->kept.n; i++) {
         kl_live__sub_send(s, ld->kept.at[i].frame);
@@ -236,18 +243,21 @@ static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     }
 }
 
-/* A snapshot keeps files and erased rows from being removed, so a slow load goes on with another one. */
+/* Saves the position of a load whose snapshot has expired, so that a new load can continue there. Snapshots must be
+ * short-lived because they prevent the removal of files and erased rows. */
 static void break_off_load(struct kl_live__sub *s, const struct kl_live__load *ld) {
     kl_count(&ld->hub->to_catch_up, 1);
-    bool between_sets = kl_live__load_tells_sets(ld); /* the client's rows are right under neither: it gets all again */
+    /* If so, the client's rows match neither the old nor the new policy sets, so it must get all rows again. */
+    bool between_sets = kl_live__load_tells_sets(ld);
     if (ld->mode != KL_LIVE__LOAD_CATCH_UP || between_sets) {
         s->rest = kl_xmalloc(sizeof(*s->rest));
         *s->rest = (struct kl_live__load_rest){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
     }
     s->flags |= between_sets ? KL_LIVE__SUB_NEW_COLUMNS : 0;
-    s->cursor = between_sets ? ld->from : ld->cursor; /* of a resync it begins at 0 again */
+    s->cursor = between_sets ? ld->from : ld->cursor; /* the cursor may move backward, because a resync restarts at 0 */
 }
 
+/* Handles the end of a load. Fails the subscription, makes it LIVE or starts another catch-up, and frees the load. */
 static void on_loaded(struct kl_live__load *ld) {
     struct kl_live__sub *s = ld->sub;
     s->load = NULL;
@@ -275,6 +285,8 @@ static void on_loaded(struct kl_live__load *ld) {
 
 /* ---- at a sync point ---- */
 
+/* Starts the subscription's output after a sync point. A new subscription that wants only changes is acknowledged and
+ * becomes LIVE; any other starts a full load, a resume or a catch-up. */
 static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     int64_t from = s->options != NULL ? s->options->from : -1;
     bool started = s->flags & KL_LIVE__SUB_STARTED;
@@ -296,13 +308,14 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
     kl_live__sub_move(s, KL_LIVE__LOADING);
     if (started) {
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
-    } else { /* a client at 0 knows nothing, so there is nothing to tell it about deletions */
+    } else { /* a client that resumes from 0 has no rows, so it needs no deletions */
         kl_live__load_start(p, from > 0 ? KL_LIVE__LOAD_RESUME : KL_LIVE__LOAD_FULL, KL_MAX(from, 0), on_loaded);
     }
 }
 
-/* Sets that do not hold at their second sync point either are loaded with all the same; the writer sends nothing
- * meanwhile. */
+/* Loads with policy sets that the writer thread has not validated, because the previous ones were already stale at
+ * their second sync point. The writer thread sends no changes meanwhile, so the subscription catches up again
+ * afterwards. */
 static void load_once(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     if (!kl_table_is_stored(p->group->query->plan->table)) {
         kl_snapshot_release(p->hub->live->store, p->snap);
@@ -312,6 +325,8 @@ static void load_once(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     kl_live__sub_fall_behind(s, p->upto);
 }
 
+/* Continues after the policy sets have been read. Requests a second sync point to validate them; on every second
+ * attempt, loads with them directly so that the client makes progress. */
 static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err) {
     struct kl_live__sub *s = p->sub;
     struct kl_live__guarded *x = p->group->guarded;
@@ -330,7 +345,7 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
         return;
     }
     kl_live__hub_free_slot(p->hub, p->sub);
-    if (stays && p->rc == KL_E_STALE_PLAN) { /* an index has gone */
+    if (stays && p->rc == KL_E_STALE_PLAN) { /* an index was dropped */
         kl_live__sub_table_altered(s, s->cursor);
     } else if (stays) {
         kl_live__sub_fail(s, err);
@@ -339,8 +354,10 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
     }
 }
 
+/* Handles the reply to a sync point: reads the policy sets if they are missing, or starts sending. If the plan is
+ * stale, binds the query again and retries. */
 static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
-    bool altered = p->group != s->group; /* while the sync point was on its way */
+    bool altered = p->group != s->group; /* the query was bound again while the sync point was pending */
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
     if (p->joined != NULL && p->joined != s->group) {
         kl_live__sub_set_group(s, p->joined);

@@ -1,10 +1,13 @@
-/* Change batches: all that one commit, or one altered table, means to one loop. The writer fills them and posts them
- * together, so a loop is woken once a commit. deliver.c takes them on the loop.
+/* Builds change batches. A batch contains all events that one commit or one schema change produces for one event loop.
+ * The writer thread posts the batches together, so each loop is woken once per commit. deliver.c handles them on the
+ * loop.
  *
- * A loop that is max_backlog_bytes behind gets no more changes. Each of its groups that would have got one is told so
- * once, and the subscriptions go on from storage. So do those of a partition that a very large commit has changed. */
+ * An event loop whose backlog exceeds max_backlog_bytes receives no more changes. Each affected group gets one
+ * KL_LIVE__LOST event instead, and its subscriptions catch up from storage. The same happens to the groups of a
+ * partition that a very large commit has changed. */
 #include "live/registry.h"
 
+/* Appends an event to the batch for its group's event loop, creating or growing the batch as needed. */
 static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {
     struct kl_live__hub *h = e->group->hub;
     if (h->index >= r->n_batches) {
@@ -28,6 +31,7 @@ static void add_event(struct kl_live__registry *r, const struct kl_live__event *
     b->events[b->n++] = *e;
 }
 
+/* Returns the bytes of events that an event loop has not processed yet, including the batch that is being collected. */
 static size_t backlog_of(const struct kl_live__registry *r, struct kl_live__hub *h) {
     size_t filling = h->index < r->n_batches && r->batches[h->index] != NULL ? r->batches[h->index]->bytes : 0;
     return atomic_load_explicit(&h->backlog, memory_order_relaxed) + filling;
@@ -62,7 +66,8 @@ void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__grou
 
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
     enum kl_table_type type = g->query->plan->table->type;
-    seq = type == KL_TABLE_STREAM ? kl_engine_cursor(r->live->engine, type) : seq; /* whose rows no commit numbers */
+    /* the _seq values of STREAM rows are not assigned by commits */
+    seq = type == KL_TABLE_STREAM ? kl_engine_cursor(r->live->engine, type) : seq;
     kl_live__registry_remove(r, g);
     add_event(r, &(struct kl_live__event){.kind = KL_LIVE__ALTERED, .group = g, .seq = seq});
 }

@@ -1,5 +1,5 @@
-/* Clients: connections, as live queries see them. Each owns its subscriptions and its output queue (output.c). All on
- * the connection's loop. */
+/* A client is the live query state of one connection. It owns its subscriptions and its output queue (output.c).
+ * Everything here runs on the connection's event loop. */
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -52,7 +52,7 @@ void kl_live_client_close(struct kl_live_client *c) {
     kl_count(&h->n_stalled, (uint64_t) - (int)c->stalled);
     kl_live__output_clear(c);
     free(c->claims);
-    if (!c->to_wake) { /* else the hub frees it when its turn comes */
+    if (!c->to_wake) { /* otherwise the hub frees the client when it processes hub->to_wake */
         free(c);
     }
 }

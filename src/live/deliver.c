@@ -1,14 +1,15 @@
-/* Delivers change batches to the subscriptions of a loop. On that loop. */
+/* Delivers change batches to subscriptions. Everything here runs on the subscriptions' event loop. */
 #include "live/internal.h"
 
-/* Messages of one change, each with a subscription's id in front. Subscriptions with equal ids share one: clients
- * generate their ids, so those of many connections are the same. */
+/* A cached change message for one subscription id. Subscriptions with equal ids share the frame, which is common
+ * because clients generate their ids in the same manner. */
 struct addressed {
     struct kl_slice id;
     struct kl_frame *frame;
 };
 
-/* Borrowed from `made`; NULL: no memory. */
+/* Returns the message that carries `event` to subscription `s`, or NULL if out of memory. The frame is borrowed from
+ * `cache`. */
 static struct kl_frame *address_change(
     struct kl_live__hub *h, struct addressed made[16], const struct kl_live__sub *s, struct kl_slice event) {
     struct kl_slice id = kl_live__sub_id(s);
@@ -42,7 +43,7 @@ static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *
     }
 }
 
-/* The writer has forgotten the group. */
+/* Rebinds or ends all subscriptions of a group that the writer thread has unregistered. */
 static void end_group(const struct kl_live__event *e) {
     struct kl_live__group *g = e->group;
     kl_live__group_hold(g);
@@ -58,6 +59,7 @@ static void end_group(const struct kl_live__event *e) {
     kl_live__group_unhold(g);
 }
 
+/* Applies one event of a change batch to the subscriptions of its group. */
 static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e) {
     switch (e->kind) {
     case KL_LIVE__CHANGED:
@@ -68,7 +70,8 @@ static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e
             kl_live__sub_fall_behind(kl_live__group_sub(e->group, i), e->seq - 1);
         }
         break;
-    case KL_LIVE__SETS_CHANGED: /* the _seq of a stream's rows are in no order with those of commits */
+    /* for a STREAM table, keep the cursor, because its _seq values are not ordered relative to commits */
+    case KL_LIVE__SETS_CHANGED:
         if (e->group->n_subs > 0) {
             struct kl_live__sub *s = kl_live__group_sub(e->group, 0);
             kl_live__sub_fall_behind(

@@ -1,20 +1,21 @@
-/* Messages of subscriptions: acknowledgement, snapshot batches, changes, errors. api/messages.def describes their
- * shapes; this file writes the rows in them.
+/* Encodes the messages of subscriptions: acknowledgements, batches of initial rows, changes and errors.
+ * api/messages.def defines their structure, and this file writes the rows in them.
  *
- * Which columns a row has. "selected" are those of the query's list: it ends with _seq, and for SELECT * with _deleted.
+ * The table shows which columns a row contains. "Selected" means the query's select list, which ends with _seq and, for
+ * SELECT *, with _deleted.
  *
- *   snapshot row, insert   selected
- *   update rows            selected without _deleted, primary key, _seq of the new version
- *   update old_values      selected that have changed, primary key, _seq of the old version
- *   delete old_values      selected with _deleted true, primary key, _seq of the deletion, or of the version that no
- *                          longer matches the filter
+ *   initial row, insert    selected columns
+ *   update rows            selected columns except _deleted; primary key; _seq of the new version
+ *   update old_values      selected columns that have changed; primary key; _seq of the old version
+ *   delete old_values      selected columns with _deleted set to true; primary key; _seq of the deletion, or of the
+ *                          version that no longer matches the filter
  *
- * If the query does not select the whole primary key, old_values have _prev_seq too: the _seq of the version that is
- * replaced or removed, by which a client finds the row. */
+ * If the query does not select the whole primary key, old_values also contains _prev_seq. That is the _seq of the
+ * replaced or removed version, by which a client finds the row. */
 #include "live/internal.h"
 #include "messages/messages.h"
 
-/* ---- cells of a row: out ends with '{' or another cell ---- */
+/* ---- members of a row object; `out` must end with '{' or a previous member ---- */
 
 static void put_name(struct kl_buf *out, struct kl_slice name) {
     if (out->len > 0 && out->data[out->len - 1] != '{') {
@@ -50,7 +51,7 @@ static bool is_selected(const struct kl_plan_live *p, int col) {
     return false;
 }
 
-/* The primary key; all: also those of its columns that the query selects. */
+/* Writes the primary key columns that the query does not select, or all of them if `all` is set. */
 static void put_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_val *vals, bool all) {
     const struct kl_table *t = q->table;
     for (size_t i = 0; i < t->n_pk; i++) {
@@ -89,14 +90,14 @@ void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *q, const stru
     kl_buf_putc(out, '}');
 }
 
-/* old_values of an update. Without the old values only the key and the version are told. */
+/* Writes the old_values of an update. If the old values are unknown, only the key and the old _seq are written. */
 static void put_replaced(
     struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *row, const struct kl_live__row *old) {
     const struct kl_plan_live *p = q->live;
     for (size_t i = 0; i < p->n_cols; i++) {
         int c = p->cols[i];
         if (c == KL_COL_SEQ && !kl_slice_eq(p->desc[i].name, KL_S("_seq"))) {
-            put_seq(out, p->desc[i].name, old->seq); /* selected under another name */
+            put_seq(out, p->desc[i].name, old->seq); /* _seq is selected under an alias */
         }
         if (c < 0) {
             continue;
@@ -111,7 +112,7 @@ static void put_replaced(
     put_prev_seq(out, q, old->seq);
 }
 
-/* old_values of a delete that knows no more than the key. */
+/* Writes the old_values of a delete for which only the primary key is sent. */
 static void put_deleted_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *gone) {
     const struct kl_plan_live *p = q->live;
     put_key(out, q, gone->vals, true);
@@ -180,7 +181,8 @@ static struct kl_msg_batch_control batch_control(uint32_t num, bool has_more, in
         .last_seq_id = last_seq};
 }
 
-/* NULL: the columns are those of another version of the query. */
+/* Returns the result column that `o` refers to by name or position. Returns NULL if there is none, for example because
+ * the columns belong to another version of the query. */
 static const struct kl_sink_col *find_column(const struct kl_live__ack *ack, const struct kl_live_order *o) {
     if (o->name.len == 0) {
         int place = o->place < 0 ? (int)ack->n_cols + o->place : o->place;
@@ -194,7 +196,8 @@ static const struct kl_sink_col *find_column(const struct kl_live__ack *ack, con
     return NULL;
 }
 
-/* The columns, with those marked that are there for the order alone. For free(). */
+/* Returns a copy of the columns in which those that exist only for sorting are flagged as hidden. The caller frees the
+ * copy. */
 static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack) {
     struct kl_sink_col *cols = kl_xcalloc(ack->n_cols + 1, sizeof(*cols));
     memcpy(cols, ack->cols, ack->n_cols * sizeof(*cols));
@@ -207,7 +210,7 @@ static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack) {
     return cols;
 }
 
-/* All of the keys, or none. For free(). */
+/* Returns the sort keys, which the caller frees. Sets *ret_n to 0 if any key has no column in the result. */
 static struct kl_msg_order_key *list_order(const struct kl_live__ack *ack, size_t *ret_n) {
     size_t n = ack->plan->n_order;
     struct kl_msg_order_key *keys = kl_xcalloc(n + 1, sizeof(*keys));
@@ -224,7 +227,8 @@ static struct kl_msg_order_key *list_order(const struct kl_live__ack *ack, size_
     return keys;
 }
 
-/* Literals, the time and the user. Keys that the server makes are known only when the row is written. */
+/* Writes a column's default if it is a literal, the current time or the current user. Generated keys are omitted,
+ * because they are known only when the row is written. */
 static void put_default(struct kl_buf *out, const struct kl_column *c) {
     bool is_function = c->def.kind == KL_DEFAULT_NOW || c->def.kind == KL_DEFAULT_CURRENT_USER;
     if (!is_function && (c->def.kind != KL_DEFAULT_LITERAL || c->def.value.null)) {
@@ -242,7 +246,8 @@ static void put_default(struct kl_buf *out, const struct kl_column *c) {
     }
 }
 
-/* Of the columns of one table that are sent under their own names. */
+/* For a query on a single table, writes a JSON object with the defaults of the columns that are sent under their own
+ * names. */
 static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack) {
     const struct kl_plan *p = ack->plan;
     const struct kl_table *t = p->table != NULL || p->query == NULL ? p->table : p->query->table;
@@ -258,7 +263,7 @@ static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack) {
     }
 }
 
-/* total_rows stays 0, since nobody has counted the rows yet. */
+/* total_rows is always 0, because the rows have not been counted at this point. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack) {
     const struct kl_msg_batch_control control = batch_control(0, ack->loading, ack->last_seq);
     size_t n_order;

@@ -1,18 +1,19 @@
-/* Tells subscriptions that rows of what they read have moved to a storage, if they asked for it ("flushes").
+/* Notifies subscriptions when rows that they read are flushed to a storage, if they requested it with "flushes".
  *
- * Each loop has a list of those subscriptions. While all lists are empty a flush costs one atomic read. A flush changes
- * no result, so a subscription gets no event while it loads or its client is full. */
+ * Each event loop has a list of these subscriptions. While all lists are empty, a flush costs one atomic read. A flush
+ * does not change any result, so the event is skipped if the subscription is loading or its output queue is full. */
 #include "live/internal.h"
 
 struct flush_event {
     struct kl_task task;
     struct kl_live__hub *hub;
     uint32_t table;
-    struct kl_slice user, event; /* in text */
+    struct kl_slice user, event; /* both point into `text` */
     char text[];
 };
 
-/* Not where policies hide rows: the event counts them all. */
+/* Returns true if the query reads the flushed partition. Returns false if policies hide some of its rows, because the
+ * event's row count includes them. */
 static bool reads_partition(const struct kl_live__query *q, const struct flush_event *e) {
     struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
     bool found = false;

@@ -1,7 +1,7 @@
-/* Frames: the bytes of one message, shared by all connections that get the same.
+/* A frame holds the bytes of one message, and is shared by all connections that receive that message.
  *
- * A frame is constant except for its compressed form. Whoever needs that first makes it under one of a few locks, and
- * publishes it through gzip_state. */
+ * A frame is immutable except for its compressed form. The first thread that needs the compressed form creates it under
+ * a striped lock, and publishes it through gzip_state. */
 #include "base/text.h"
 #include "live/internal.h"
 
@@ -21,7 +21,8 @@ struct kl_frame {
 static pthread_mutex_t gzip_locks[16] = {[0 ... 15] = PTHREAD_MUTEX_INITIALIZER};
 
 struct kl_frame *kl_live__frame_new(struct kl_slice json) {
-    struct kl_frame *f = malloc(sizeof(*f) + json.len + 1); /* may be large: not kl_xmalloc */
+    /* the frame may be large, so the allocation is allowed to fail */
+    struct kl_frame *f = malloc(sizeof(*f) + json.len + 1);
     if (f == NULL) {
         return NULL;
     }

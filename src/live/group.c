@@ -1,8 +1,8 @@
-/* Subscription groups: one query and its subscriptions on one loop. All on that loop.
+/* A group is one query together with its subscriptions on one event loop. Everything here runs on that loop.
  *
- * A group lives as long as a subscription, a sync point or a load holds it, or another thread knows it: the writer with
- * which it is registered, or those that watch partitions for its re-run query. `unused` is called when nobody on the
- * loop holds it any more, and makes the other threads forget it. */
+ * A group stays alive while a subscription, a sync point or a load holds it, or while a writer thread refers to it
+ * through its registry or through a watch. When the last hold on the loop is released, `on_unused` is called to
+ * unregister the group from the writer threads. */
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -53,7 +53,8 @@ void kl_live__group_unhold(struct kl_live__group *g) {
 
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s) {
     KL_ASSERT(!(s->flags & KL_LIVE__SUB_MEMBER));
-    if (g->n_subs > 0 && (g->n_subs & (g->n_subs - 1)) == 0) { /* 1, 2, 4: the array is full */
+    if (g->n_subs > 0 && (g->n_subs & (g->n_subs - 1)) == 0) {
+        /* the capacity is a power of two, so the array is full */
         struct kl_live__sub *one = g->subs.one;
         struct kl_live__sub **many = g->n_subs == 1 ? NULL : g->subs.many;
         many = kl_xrealloc(many, 2 * g->n_subs * sizeof(*many));

@@ -1,30 +1,31 @@
-/* What the writer does for subscriptions to tables with policies. On the writer of the shared shard.
+/* The writer thread's support for subscriptions to tables with policies. Runs on the writer thread of the shared shard.
  *
- * Sets. Each subquery of a subscription has a *watcher*, which stands in the registry like a group, at the table that
- * the subquery reads. A change that would alter its set makes the subscription fall behind before the first change of
- * that commit: no row of it is told under the old memberships. The subscription reads its sets again (sets.c), and a
- * load tells which rows have come and gone (load_sets.c).
+ * Policy sets. Each policy subquery of a subscription has a *watcher*, which is registered like a group at the table
+ * that the subquery reads. If a commit would change the subquery's set, the subscription falls behind before the first
+ * change of that commit, so no row of the commit is sent under the old memberships. The subscription then reads its
+ * sets again (sets.c), and a load sends the rows that have become visible or hidden (load_sets.c).
  *
- * Histories. Storage has only the newest version of a row. When that one is hidden, a load cannot tell whether the
- * client has an older one that was not; and to send the key of every hidden row would give them away. So the writer
- * notes when an UPDATE last changed each column. While none has changed what the policies read, a row is as visible as
- * it always was. Else the client gets all its rows again. A history begins with the first guarded subscription. */
+ * Column histories. Storage contains only the newest version of a row. If that version is hidden, a load cannot know
+ * whether the client has an older version that was visible, and sending the key of every hidden row would leak those
+ * keys. The writer thread therefore records when an UPDATE last changed each column. As long as no column that the
+ * policies read has changed, the visibility of a row is unchanged. Otherwise the client receives all its rows again. A
+ * table's history starts with the first subscription whose policies read that table. */
 #include "live/registry.h"
 
 struct history {
-    uint32_t version; /* of the table */
+    uint32_t version; /* schema version of the table */
     bool has_watchers;
-    uint64_t commit_no; /* the last commit that changed the table; the next three are about it */
-    int64_t steps;      /* left of its budget; past it the changes count as unknown */
+    uint64_t commit_no; /* latest commit that changed the table; the next three fields refer to that commit */
+    int64_t steps;      /* remaining step budget; once it is spent, further changes are treated as unknown */
     size_t n_changes;
-    bool all_stale;    /* no watcher needs to see further changes */
-    int64_t since;     /* nothing is known of changes up to this _seq */
-    int64_t changed[]; /* by column: _seq of the last UPDATE that gave it another value */
+    bool all_stale;    /* all watchers are already stale, so further changes need not be matched */
+    int64_t since;     /* changes up to this _seq are unknown */
+    int64_t changed[]; /* for each column, the _seq of the last UPDATE that changed its value */
 };
 
 static struct kl_slice table_key(const uint32_t *id) { return kl_slice((const char *)id, sizeof(*id)); }
 
-/* ---- histories ---- */
+/* ---- column histories ---- */
 
 static struct history *find_history(const struct kl_live__registry *r, uint32_t table) {
     return r->histories.count > 0 ? kl_map_get(&r->histories, table_key(&table)) : NULL;
@@ -36,7 +37,8 @@ void kl_live__forget_history(struct kl_live__registry *r, uint32_t table) {
     free(kl_map_del(&r->histories, table_key(&table)));
 }
 
-/* The last _seq at which one of these columns may have changed in some row. Those of the primary key never do. */
+/* Returns the latest _seq at which one of the given columns may have changed in any row, and starts the table's history
+ * if necessary. Primary key columns never change. */
 static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t, const int16_t *cols, size_t n) {
     struct history *h = find_history(r, t->id);
     int64_t last = 0;
@@ -87,7 +89,8 @@ void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g
 
 /* ---- after a commit ---- */
 
-/* Whether the row would be in the watcher's set. A doubt counts as yes: an inner set may not be there yet. */
+/* Returns true if the row belongs to the watcher's set. Also returns true if that cannot be decided, for example
+ * because a nested set has not been read yet. */
 static bool belongs_to_set(
     struct kl_live__registry *r, const struct kl_live__group *w, const struct kl_live__row *row) {
     const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
@@ -106,7 +109,8 @@ static bool alters_set(struct kl_live__registry *r, const struct kl_live__group 
     return differs && (belongs_to_set(r, w, &v->old) || belongs_to_set(r, w, &v->new_row));
 }
 
-/* first_seq: of the commit. */
+/* Records one change in the table's history, and stops the groups whose policy sets it changes. `first_seq` is the
+ * first _seq of the commit. */
 static void follow_change(
     struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
     struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;

@@ -1,4 +1,5 @@
-/* The hash map of internal.h. It doubles when it has one entry a chain, and halves at an eighth of that. */
+/* Implements the intrusive hash map of internal.h. The map doubles when it reaches one entry per chain, and shrinks to
+ * a quarter of its size when it falls to one entry per eight chains. */
 #include "live/internal.h"
 
 static void resize_map(struct kl_live__map *m, uint32_t cap) {

@@ -1,13 +1,14 @@
-/* Hubs: what the subscriptions of one loop share. All on that loop.
+/* A hub is the state shared by all subscriptions of one event loop. Everything here runs on that loop.
  *
- * Telling connections that they have output. What arrives from another thread is handled between kl_live__hub_begin and
- * kl_live__hub_end. The output that it makes is gathered; hub_end tells each connection once, however many messages it
- * got, so they go out in one write. It tells 32 connections at a time and continues in a task that the loop posts to
- * itself: other work of the loop need not wait until thousands have been told. A connection is never told from within a
- * call of its own, but by that task.
+ * Notifying connections. Tasks from other threads are handled between kl_live__hub_begin and kl_live__hub_end. Their
+ * output is collected, and kl_live__hub_end notifies each connection once, so that all its messages go out in one
+ * write. It notifies 32 connections at a time and continues in a posted task, so that other work on the loop does not
+ * wait for thousands of notifications. Output that a connection's own call produces is also announced by that task,
+ * never from within the call.
  *
- * Slots for loads. A loop runs 32 loads at a time; after a restart, when every client comes back at once, the others
- * wait here without a snapshot. Users take turns, and none holds all slots. */
+ * Load slots. An event loop runs at most 32 loads at a time. Further subscriptions wait without holding a snapshot, for
+ * example when all clients reconnect after a restart. Slots are assigned to users in round-robin order, and no user can
+ * occupy all of them. */
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -17,7 +18,7 @@
 #define LOADS_MAX 32
 #define LANE_LOADS_MAX 24
 
-/* ---- telling connections ---- */
+/* ---- notifying connections ---- */
 
 static void post_wake(struct kl_live__hub *h) {
     if (!h->waking) {
@@ -26,8 +27,11 @@ static void post_wake(struct kl_live__hub *h) {
     }
 }
 
+/* Notifies up to WAKES_AT_ONCE connections of their output, and posts a task if more remain. Also completes their sync
+ * requests and frees closed clients. */
 static void wake_connections(struct kl_live__hub *h) {
-    for (unsigned n = 0; h->first_to_wake < h->n_to_wake && n < WAKES_AT_ONCE; n++) { /* `ready` may add some */
+    for (unsigned n = 0; h->first_to_wake < h->n_to_wake && n < WAKES_AT_ONCE; n++) {
+        /* the `ready` callback may add more clients */
         struct kl_live_client *c = h->to_wake[h->first_to_wake++];
         if (c->syncs != NULL) {
             h->live->answer_syncs(c);
@@ -92,7 +96,7 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
     }
 }
 
-/* ---- slots for loads ---- */
+/* ---- load slots ---- */
 
 static bool has_slot(const struct kl_live__hub *h, const struct kl_live__lane *lane) {
     return h->n_loads < LOADS_MAX && lane->n_loads < LANE_LOADS_MAX;
@@ -133,7 +137,7 @@ void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s
     }
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static struct kl_live__hub *find_hub(struct kl_live *l, const struct kl_loop *loop) {
     struct kl_live__hub *h = atomic_load_explicit(&l->hubs, memory_order_acquire);

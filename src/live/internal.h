@@ -1,29 +1,31 @@
-/* Shared inside live/: who owns what, and how threads talk.
+/* Internal declarations of live/, and an overview of which thread owns each object.
  *
- *   loop of a connection             writer of a shard                query pool
- *   --------------------             -----------------                ----------
+ *   event loop of a connection       writer thread of a shard         query pool
+ *   --------------------------       ------------------------         ----------
  *   hub                              registry
  *     client: output queue             partition
  *       subscription  --sync point-->    group                        load: rows for a subscription
  *     group: its subscriptions  <------- change batch
  *     re-run query: last result                                       run of a re-run query
  *
- * - A *subscription* belongs to its connection's loop, which alone reads and changes it.
- * - A *group* is one query and its subscriptions on one loop. The writer matches changes against groups and knows no
- *   subscription: a change costs it the same whether one subscription listens or ten thousand.
- * - A *change batch* holds all that one commit means to one loop. Batches arrive in the order of commits.
- * - A *sync point* is a place between two commits. A subscription joins its group there and gets a snapshot of the
- *   store. The answer comes through the same mailbox as change batches, so every batch before it is in the snapshot and
- *   no batch after it is.
- * - A *load* reads rows at that snapshot in the query pool, for a subscription that begins, resumes or catches up.
- * - A *re-run query* cannot be maintained change by change (aggregates, joins, LIMIT). It runs again after a commit to
- *   rows that its last run has read, which a *watch* at each partition tells it of.
- * - A query is *guarded* when policies decide which rows it has. Their subqueries are answered from *sets*, which the
- *   subscription holds in memory; it has a group of its own then (sets.c, guarded.c).
+ * - A *subscription* belongs to the event loop of its connection, and only that loop modifies it.
+ * - A *group* is one query together with its subscriptions on one event loop. The writer thread matches changes against
+ *   groups, not subscriptions, so a change costs it the same for one subscriber as for ten thousand.
+ * - A *change batch* contains all events that one commit produces for one event loop. Batches arrive in commit order.
+ * - A *sync point* is a position between two commits, at which a subscription joins its group and takes a snapshot of
+ *   the store. The reply uses the same mailbox as change batches, so the snapshot includes every batch that arrives
+ *   before the reply and none that arrives after it.
+ * - A *load* reads rows from that snapshot in the query pool, for a subscription that starts, resumes or catches up.
+ * - A *re-run query* is one that cannot be maintained incrementally (aggregates, joins, LIMIT). It is executed again
+ *   after a commit changes rows that its last run read. A *watch* on each partition detects such commits.
+ * - A query has a *policy filter* if row-level policies decide which rows it sees. The results of the policies'
+ *   subqueries are held in memory as *policy sets*. A subscription with policy sets has a group of its own (sets.c,
+ *   policies.c).
  *
- * Loads are declared in load.h, what a writer keeps in registry.h.
+ * Loads are declared in load.h, and the state of a writer thread in registry.h.
  *
- * Files call only those in lines below their own. What travels up is a posted task or a callback of the caller:
+ * A file may call only the files in the lines below its own. Calls in the other direction use a posted task or a
+ * callback that the caller has supplied:
  *
  *     live
  *     client, subscribe, deliver
@@ -32,7 +34,7 @@
  *     rerun, flush_events, sets                match_changes, table_changed
  *     rerun_watches, rerun_turns
  *     sync_point
- *     subscription                             guarded, watch
+ *     subscription                             policies, watch
  *     load, load_rows, load_sets, reader       change_batch, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
@@ -44,9 +46,12 @@
 #include <stdlib.h>
 
 #define KL_LIVE__SUB_ID_MAX 256
-#define KL_LIVE__LANES 256                       /* users are told apart by a hash below it: kl_live__sub.lane */
-#define KL_LIVE__QUERY_MAX 65536                 /* bytes of one subscription's SQL: the loop parses it */
-#define KL_LIVE__BATCH_BYTES ((size_t)512 << 10) /* a snapshot batch ends here even with fewer rows than asked for */
+/* Number of lanes. Users are hashed into lanes so that resources are shared fairly; see kl_live__sub.lane. */
+#define KL_LIVE__LANES 256
+/* Maximum size of a subscription's SQL in bytes. The limit is low because the event loop parses the SQL. */
+#define KL_LIVE__QUERY_MAX 65536
+/* A batch of initial rows ends at this size, even if it has fewer rows than the client requested. */
+#define KL_LIVE__BATCH_BYTES ((size_t)512 << 10)
 
 struct kl_live__change_batch;
 struct kl_live__hub;
@@ -59,495 +64,608 @@ struct kl_live__sync;
 struct kl_live__watch;
 
 /* ---- hash map (hash_map.c) ----
- * Entries embed their link, so an entry needs no allocation and no copy of its key. The owner computes hashes, compares
- * entries itself, and may use `tag` as it likes. One thread. */
+ * An intrusive hash map: entries embed their link, so adding one needs no allocation and no copy of its key. The owner
+ * computes hashes, compares entries, and may use `tag` for any purpose. The map is not thread-safe. */
 struct kl_live__map_link {
-    struct kl_live__map_link *next; /* in its chain */
+    struct kl_live__map_link *next; /* next entry in the same hash chain */
     uint32_t hash;
     uint32_t tag;
 };
 struct kl_live__map {
-    struct kl_live__map_link **heads; /* cap chains; cap is 0 or a power of two */
+    struct kl_live__map_link **heads; /* array of `cap` chains; `cap` is 0 or a power of two */
     uint32_t cap, n;
 };
-/* The first entry of the chain for this hash, or NULL. Follow ->next and compare: a chain holds other hashes too. */
+/* Returns the first entry of the chain for `hash`, or NULL. The caller follows ->next and compares each entry, because
+ * a chain also contains entries with other hashes. */
 static inline struct kl_live__map_link *kl_live__map_first(const struct kl_live__map *m, uint32_t hash) {
     return m->cap > 0 ? m->heads[hash & (m->cap - 1)] : NULL;
 }
-void kl_live__map_add(struct kl_live__map *m, struct kl_live__map_link *link);    /* link->hash is set */
-void kl_live__map_remove(struct kl_live__map *m, struct kl_live__map_link *link); /* it is in the map */
-/* Iterates: the entry after `at`; NULL begins and ends. The map must not change meanwhile. */
+/* Adds an entry. The caller must have set link->hash. */
+void kl_live__map_add(struct kl_live__map *m, struct kl_live__map_link *link);
+/* Removes an entry, which must be in the map. */
+void kl_live__map_remove(struct kl_live__map *m, struct kl_live__map_link *link);
+/* Returns the entry after `at`, the first entry if `at` is NULL, or NULL at the end. The map must not change during the
+ * iteration. */
 struct kl_live__map_link *kl_live__map_next(const struct kl_live__map *m, const struct kl_live__map_link *at);
-void kl_live__map_deinit(struct kl_live__map *m); /* entries are not touched */
+void kl_live__map_deinit(struct kl_live__map *m); /* Frees the array of chains, but not the entries. */
 
-/* ---- queries (query.c): a bound SELECT, constant once made; any thread ---- */
+/* ---- queries (query.c): a bound SELECT, which is immutable and may be read by any thread ---- */
 struct kl_live__query {
-    struct kl_plan *plan; /* counted; queries that differ only in literals share it */
+    struct kl_plan *plan; /* reference-counted; shared by queries that differ only in their literals */
     uint16_t n_vals, user_len, claims_len;
-    uint8_t ns_len; /* 0: unqualified names are those of `default` */
+    uint8_t ns_len; /* length of the namespace for unqualified names; 0 means `default` */
     uint8_t role : 6;
     bool by_agent : 1;
     bool acts_for_all : 1;
-    struct kl_val vals[]; /* then the texts that they borrow, the user, the claims and the namespace */
+    /* parameter values, followed by their string data, the user name, the claims and the namespace */
+    struct kl_val vals[];
 };
-/* A query that runs again as a whole; else changes are matched against it one by one. */
+/* Returns true if the query is executed again after changes, and false if each change is matched against its filter. */
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }
-/* Binds on the loop. options: receives what OPTIONS (..) in the text say; may be NULL. */
+/* Binds `sql` on the hub's event loop. The caller owns *ret. Unless `options` is NULL, it receives the values of the
+ * OPTIONS (...) clause. */
 enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *session, struct kl_slice sql,
     const struct kl_params *params, struct kl_live__query **ret, struct kl_live_subscribe *options, struct kl_err *err);
-/* Binds the text of q to the newest catalog. */
+/* Binds the SQL text of `q` to the current catalog. The caller owns the new query in *ret. */
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
-void kl_live__query_free(struct kl_live__query *q); /* accepts NULL */
+void kl_live__query_free(struct kl_live__query *q); /* Frees a query. Accepts NULL. */
 /* Returns an estimate of the memory that a subscription holds for the query, or 0 for a small query, which the limit on
  * the number of subscriptions covers. */
 size_t kl_live__query_bytes(const struct kl_live__query *q);
+/* Returns a session in the default namespace with the given identity. The session borrows `user` and `claims`. */
 struct kl_session kl_live__session_of(
     struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims);
-bool kl_live__query_uses_session(const struct kl_live__query *q);         /* only then it has the claims */
-struct kl_session kl_live__query_session(const struct kl_live__query *q); /* borrows from q */
-struct kl_slice kl_live__query_user(const struct kl_live__query *q);  /* who asks; empty when the result does not depend
-                                                                         on it */
-struct kl_slice kl_live__query_owner(const struct kl_live__query *q); /* of the partition; empty: SHARED */
+/* Returns true if the result depends on the session. Only such a query stores the user's claims. */
+bool kl_live__query_uses_session(const struct kl_live__query *q);
+/* Returns the session in which the query runs. The session borrows its strings from `q`. */
+struct kl_session kl_live__query_session(const struct kl_live__query *q);
+/* Returns the user for whom the query runs, or an empty slice if the result is the same for all users. */
+struct kl_slice kl_live__query_user(const struct kl_live__query *q);
+/* Returns the owner of the partition that the query reads, or an empty slice for a SHARED table. */
+struct kl_slice kl_live__query_owner(const struct kl_live__query *q);
+/* Returns the shard of the partition that the query reads. Must not be called for a re-run query. */
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q);
+/* Returns true if both queries have the same plan, values, user, claims and agent flag, so that they can share a
+ * group. */
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b);
+/* Returns a hash that is consistent with kl_live__query_equal. */
 uint32_t kl_live__query_hash(const struct kl_live__query *q);
-void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out); /* SQL with its values in place */
+/* Appends the query's SQL to `out`, with the values substituted for the parameters. */
+void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out);
 
-/* What the filter requires of one column: a value of `in`, or an order (kl_value_order) from lo to hi. */
+/* The constraint that a filter places on one column. The value must be one of `in`, or its sort key (kl_value_order)
+ * must be between `lo` and `hi`. */
 struct kl_live__predicate_range {
-    int col; /* -1: the filter requires nothing that an index could use */
+    int col; /* index of the column; -1 if the filter has no constraint that can be indexed */
     size_t n_in;
     const struct kl_val *in;
     uint64_t lo, hi;
 };
-/* Of the filter and the guard, with these sets; or (subquery not NULL) of what that one's set holds. */
+/* Computes the constraint under which the writer thread indexes a group. If `subquery` is NULL, the constraint comes
+ * from the query's filter and its policy filter, evaluated with `sets`. Otherwise it describes the rows that can belong
+ * to that subquery's set. */
 void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
     struct kl_arena *arena, struct kl_live__predicate_range *ret);
+/* Computes the values to which the query's filter restricts one column, so that a scan can skip other rows. ret->col is
+ * -1 if there is no such restriction. The values may be allocated in `arena`. */
 void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret);
 
-/* One version of a row: a value for each column of the query's table. */
+/* One version of a row, with a value for each column of the query's table. */
 struct kl_live__row {
     const struct kl_val *vals;
     int64_t seq, prev_seq;
     bool deleted;
 };
-/* Whether the row matches the filter. */
+/* Sets *ret to whether the row matches the query's filter. Returns an error if the evaluation fails. */
 enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_live__row *row, struct kl_arena *arena,
     bool *ret, struct kl_err *err);
-/* Whether it passes the guard, which comes before the filter. vals: by column. until NULL: on the writer, and
- * KL_E_COSTLY when that takes long. */
+/* Sets *ret to whether a row passes the policy filter, which must be tested before the query's own filter. `vals` is
+ * indexed by column. The writer thread passes NULL for `until`, and gets KL_E_COSTLY if the test exceeds its step
+ * budget. */
 enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
     const struct kl_until *until, struct kl_arena *arena, bool *ret, struct kl_err *err);
-/* Whether a row of the subquery's table belongs into its set. KL_E_AGAIN: that depends on sets that are not there. */
+/* Sets *ret to whether a row of the subquery's table belongs to the subquery's set. Returns KL_E_AGAIN if that depends
+ * on other sets that have not been read. */
 enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
     struct kl_sets *sets, const struct kl_live__row *row, struct kl_arena *arena, bool *ret);
-/* What an evaluation borrows. The writer tests every change, so it has a small budget of steps. sets: borrowed. */
+/* An evaluation context together with the objects that it points to. The step budget is small by default, because the
+ * writer thread tests every change. */
 struct kl_live__evaluation {
     struct kl_eval ev;
     struct kl_session session;
     struct kl_steps steps;
     struct kl_subqueries subqueries;
 };
+/* Initializes `x` for evaluating the expressions of `q`. The context borrows `q`, `sets` (which may be NULL) and
+ * `arena`. */
 void kl_live__evaluation_init(
     struct kl_live__evaluation *x, const struct kl_live__query *q, struct kl_sets *sets, struct kl_arena *arena);
-/* ALTER TABLE changes values of rows and leaves their _seq as it is. A table with a new name may be another table. */
+/* Returns true if the table may have been created or altered since `seq` was assigned. This matters to a resume because
+ * ALTER TABLE changes rows without changing their _seq, and after a rename the name may refer to a different table. */
 bool kl_live__altered_since(const struct kl_table *t, int64_t seq);
 
-/* ---- both versions of a changed row (versions.c) ---- */
+/* ---- the old and new versions of a changed row (versions.c) ---- */
 struct kl_live__versions {
     const struct kl_change *change;
-    const struct kl_table *table; /* the values are for its columns; NULL: not decoded yet */
+    const struct kl_table *table; /* table whose columns the values correspond to; NULL until the rows are decoded */
     uint32_t version;
-    bool broken;                      /* could not be decoded */
-    struct kl_live__row new_row, old; /* vals NULL: there is none */
+    bool broken;                      /* a version could not be decoded */
+    struct kl_live__row new_row, old; /* `vals` is NULL if that version does not exist */
 };
+/* Decodes the old and new versions of v->change for table `t` into `arena`, unless they are already decoded for that
+ * table version. Sets v->broken on failure. */
 void kl_live__decode_versions(struct kl_arena *arena, struct kl_live__versions *v, const struct kl_table *t);
 
-/* ---- messages as JSON (encode.c) ---- */
+/* ---- JSON encoding of messages (encode.c) ---- */
 struct kl_live__ack {
     const struct kl_sink_col *cols;
     size_t n_cols;
-    const struct kl_plan *plan; /* for its order */
+    const struct kl_plan *plan; /* provides the sort order and the column defaults */
     bool loading, resync;
-    int64_t last_seq; /* 0: null */
+    int64_t last_seq; /* 0 is encoded as null */
 };
+/* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
+/* Appends an error message for subscription `id`, including the SQLSTATE that corresponds to `code`. */
 void kl_live__encode_error(struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message);
+/* Appends the selected columns of a row as a JSON object. */
 void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
 struct kl_live__batch {
     uint32_t num;
     bool has_more;
-    int64_t last_seq; /* 0: null */
+    int64_t last_seq; /* 0 is encoded as null */
 };
+/* Appends an initial_data_batch message. `rows` contains JSON objects separated by commas. */
 void kl_live__encode_batch(
     struct kl_buf *out, struct kl_slice id, struct kl_slice rows, const struct kl_live__batch *b);
-/* An event is what a change message says to every subscription of a group; kl_live__encode_change addresses it to
- * one. */
+/* Appends an insert event. An event is the part of a change message that is the same for all subscriptions of a group;
+ * kl_live__encode_change adds the subscription id. */
 void kl_live__encode_insert(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
-/* old->vals NULL: the old values are not known, only the _seq of that version. */
+/* Appends an update event. old->vals may be NULL if only the _seq of the old version is known. */
 void kl_live__encode_update(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row, const struct kl_live__row *old);
-/* gone: the values of the deleted row, with _seq and _prev_seq of the deletion. key_only: of the values only the key is
- * what the client has. */
+/* Appends a delete event. `gone` has the values of the deleted row, with the _seq and _prev_seq of the deletion. If
+ * `key_only` is set, the primary key is sent without the other values. */
 void kl_live__encode_delete(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *gone, bool key_only);
+/* Appends an event that reports that rows were flushed to a storage. */
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
+/* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
+ * same result follow. */
 void kl_live__encode_change(struct kl_buf *out, struct kl_slice id, struct kl_slice event, bool has_more);
+/* Returns the protocol's error code for a result code, as a static string. */
 const char *kl_live__error_code(enum kl_rc rc);
 
 /* ---- frames (frame.c) ---- */
-struct kl_frame *kl_live__frame_new(struct kl_slice json); /* NULL: no memory */
-/* A frame of what b holds; NULL when b has failed, too. */
+/* Creates a frame with a copy of `json` and one reference. Returns NULL if out of memory. */
+struct kl_frame *kl_live__frame_new(struct kl_slice json);
+/* Creates a frame from the contents of `b`. Returns NULL if the buffer has failed or memory has run out. */
 static inline struct kl_frame *kl_live__frame_of(const struct kl_buf *b) {
     return b->failed ? NULL : kl_live__frame_new(kl_buf_view(b));
 }
-/* A list of frames, each with one reference. */
+/* A list of frames, which holds one reference to each of them. */
 struct kl_live__frames {
     struct kl_live__queued_frame {
         struct kl_frame *frame;
-        bool answer; /* see kl_live__output_append */
+        bool answer; /* the frame is a response to a request; see kl_live__output_append */
     } * at;
     size_t n, cap, bytes;
 };
+/* Appends a frame to the list, which takes over the caller's reference. */
 static inline void kl_live__frames_add(struct kl_live__frames *list, struct kl_frame *f, bool answer) {
     KL_GROW(list->at, list->cap, list->n + 1);
     list->at[list->n++] = (struct kl_live__queued_frame){f, answer};
     list->bytes += kl_frame_json(f).len;
 }
+
+/* Releases all frames and empties the list. */
 static inline void kl_live__frames_clear(struct kl_live__frames *list) {
     for (size_t i = 0; i < list->n; i++) {
         kl_frame_unref(list->at[i].frame);
     }
     list->n = list->bytes = 0;
 }
+
+/* Releases all frames and frees the list's array. */
 static inline void kl_live__frames_deinit(struct kl_live__frames *list) {
     kl_live__frames_clear(list);
     free(list->at);
 }
 
-/* ---- a connection and its output queue (output.c, client.c); all on its loop ---- */
+/* ---- a connection and its output queue (output.c, client.c); used on the connection's event loop ---- */
 struct kl_live__queued {
     struct kl_live__queued *next;
     struct kl_frame *frame;
 };
 struct kl_live_client {
     struct kl_live__hub *hub;
-    struct kl_live_client *prev, *next; /* by id; changed under hub->lock */
+    /* links in the hub's list of clients, which is ordered by id; modified under hub->lock */
+    struct kl_live_client *prev, *next;
     struct kl_live_client_ops ops;
     uint64_t id;
-    struct kl_live__map subs; /* by id; changed under hub->lock */
+    struct kl_live__map subs; /* subscriptions by id; modified under hub->lock */
     struct kl_live__queued *head, *tail;
-    struct kl_live__sync *syncs; /* not answered yet, oldest first; owned */
-    _Atomic uint64_t bytes;      /* queued, and taken but not sent; written by the loop */
-    uint32_t answers;            /* of these, answers to requests */
-    _Atomic uint32_t active_cs;  /* when the client last read or asked */
-    char *claims;                /* of its login; owned; NULL: none */
-    uint8_t session[16];         /* of its login; changed under hub->lock; zeros: none */
+    struct kl_live__sync *syncs; /* pending sync requests, oldest first; owned */
+    /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
+    _Atomic uint64_t bytes;
+    uint32_t answers;           /* number of unsent bytes that belong to responses to requests */
+    _Atomic uint32_t active_cs; /* time at which the client last read output or subscribed */
+    char *claims;               /* claims of the client's login, or NULL; owned */
+    uint8_t session[16];        /* id of the login session, or all zeros; modified under hub->lock */
     uint16_t user_len;
     uint8_t role;
     bool acts_for_all, by_agent;
-    bool to_wake; /* stands in hub->to_wake */
-    bool stalled; /* a subscription or a load waits for room */
-    bool overrun; /* a message is missing: the connection has to be closed */
+    bool to_wake; /* the client is listed in hub->to_wake */
+    bool stalled; /* a subscription or a load is waiting for space in the output queue */
+    bool overrun; /* a message was dropped, so the connection must be closed */
     bool closed;
     char user[];
 };
+/* Returns the name of the client's user, borrowed from `c`. */
 static inline struct kl_slice kl_live__client_user(const struct kl_live_client *c) {
     return kl_slice(c->user, c->user_len);
 }
+
+/* Returns the session of the client's user. The session borrows its strings from `c`. */
 static inline struct kl_session kl_live__client_session(const struct kl_live_client *c) {
     struct kl_slice claims = c->claims != NULL ? kl_slice_str(c->claims) : KL_SLICE_NONE;
     return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, c->acts_for_all, c->by_agent, claims);
 }
-/* Takes a reference to the frame. NULL: there was no memory for it, and the client is cut off. answer: to a request of
- * the client; these may exceed the bound, up to a limit at which the client is cut off. */
+/* Queues a frame for the client, taking over the caller's reference. If `f` is NULL because its allocation failed, the
+ * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the
+ * client is disconnected. */
 void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool answer);
-/* A subscription must not add `more` bytes now. */
+/* Returns true if adding `more` bytes would exceed the queue's limit. An empty queue is never full. */
 bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
-/* The queue has drained far enough to go on. */
+/* Returns true if the queue has drained to half of its limit, so that waiting subscriptions may continue. */
 bool kl_live__output_has_room(const struct kl_live_client *c);
-void kl_live__output_stall(struct kl_live_client *c); /* somebody waits for room */
+/* Records that a subscription or a load is waiting for space in the output queue. */
+void kl_live__output_stall(struct kl_live_client *c);
+/* Discards all queued frames of a client that is closing. */
 void kl_live__output_clear(struct kl_live_client *c);
 
-/* ---- subscriptions (subscription.c); all on their loop ---- */
+/* ---- subscriptions (subscription.c); used on their event loop ---- */
 enum kl_live__state {
-    KL_LIVE__JOINING, /* waits for a sync point, or for the first run of its re-run query */
-    KL_LIVE__LOADING, /* a load reads rows for it; changes that arrive meanwhile are kept */
+    KL_LIVE__JOINING, /* waiting for a sync point, or for the first run of its re-run query */
+    KL_LIVE__LOADING, /* a load is reading the rows; changes that arrive meanwhile are buffered */
     KL_LIVE__LIVE,    /* changes are sent as they arrive */
-    KL_LIVE__BEHIND,  /* it missed changes: its client knows everything up to `cursor`, storage has the rest */
-    KL_LIVE__ENDED,   /* left its client; freed when no task refers to it */
+    /* changes were missed; the client has everything up to `cursor`, and the rest must be read from storage */
+    KL_LIVE__BEHIND,
+    KL_LIVE__ENDED, /* removed from the client; freed as soon as no task refers to the subscription */
 };
 struct kl_live__sub_options {
-    int64_t from, last_rows, batch_size; /* -1: not given */
-    int64_t from_error;                  /* `from` may be off by this much in either direction */
+    int64_t from, last_rows, batch_size; /* each is -1 if the client did not specify it */
+    int64_t from_error;                  /* maximum rounding error of `from`, in either direction */
 };
-/* Where a load was broken off. The next one continues there, at sub->cursor. */
+/* The state of an interrupted load. The next load continues with it at sub->cursor. */
 struct kl_live__load_rest {
-    int64_t upto; /* of a full load: the boundary of its rows; 0: it was a resume */
+    int64_t upto; /* highest _seq that the interrupted full load covers; 0 if the load was a resume */
     uint32_t batch_num;
 };
 struct kl_live__sub {
-    struct kl_live__map_link link; /* in client->subs; tag: index among the members of its group */
+    /* entry in client->subs; the tag is the subscription's index among the members of its group */
+    struct kl_live__map_link link;
     struct kl_live_client *client;
-    struct kl_live__group *group;         /* held */
-    struct kl_live__load *load;           /* NULL: none */
-    struct kl_live__load_rest *rest;      /* until the next one is done; NULL: none; owned */
-    struct kl_live__sub_options *options; /* NULL: none given; owned */
-    int64_t cursor;                       /* its client knows every change up to this _seq, unless there is a rest.
-                                             While LIVE only of re-run queries */
-    _Atomic uint64_t changes;             /* sent */
-    _Atomic uint64_t rows;                /* sent when it began, and whenever it got all of them again */
-    _Atomic uint64_t run_us;              /* of the query pool: its loads, and its share of the runs of its query */
-    uint32_t created_cs;                  /* times are hundredths of a second since live->started_us */
+    struct kl_live__group *group;         /* the subscription has a hold on this group */
+    struct kl_live__load *load;           /* load in progress, or NULL */
+    struct kl_live__load_rest *rest;      /* state of an interrupted load until the next load ends, or NULL; owned */
+    struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
+    /* The client has every change up to this _seq, unless `remainder` is set. In state LIVE, the cursor advances only
+     * for re-run queries. */
+    int64_t cursor;
+    _Atomic uint64_t changes; /* number of change messages sent */
+    _Atomic uint64_t rows;    /* number of rows sent in batches, at the start and at every resync */
+    _Atomic uint64_t run_us; /* query pool time used by the subscription's loads and by its share of the query's runs */
+    uint32_t created_cs;     /* timestamps are in hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
-    _Atomic uint32_t runs; /* of its re-run query, since it has joined */
-    uint32_t held_kb;      /* that count against its user's limit */
-    _Atomic uint8_t state; /* enum kl_live__state; kl_live__sub_move changes it */
-    uint8_t flags;         /* KL_LIVE__SUB_... */
-    uint8_t tasks;         /* that refer to it: sync points, loads, waiting for a slot */
+    _Atomic uint32_t runs; /* number of runs of the re-run query since the subscription joined */
+    uint32_t held_kb;      /* memory in KiB that counts against the user's limit */
+    _Atomic uint8_t state; /* an enum kl_live__state; modified only by kl_live__sub_set_state */
+    uint8_t flags;         /* KL_LIVE__SUB_* flags */
+    uint8_t tasks; /* number of tasks that refer to the subscription: sync points, loads and waits for a load slot */
     uint8_t tries;
     uint16_t id_len, as_len;
-    uint8_t lane;  /* constant: of its user, whose subscriptions share a part of the writer's time and of the slots */
-    bool snapshot; /* constant: the client wants the rows first */
-    char id[];     /* then the user that it acts as */
+    /* Hash of the user; constant. Subscriptions in one lane share a quota of writer time and of load slots. */
+    uint8_t lane;
+    bool snapshot; /* the client requested the initial rows; constant */
+    char id[];     /* the subscription id, followed by the user named in EXECUTE AS USER */
 };
 enum {
-    KL_LIVE__SUB_MEMBER = 1,      /* of its group */
-    KL_LIVE__SUB_SYNCING = 2,     /* a sync point is on its way, or waits for a slot */
-    KL_LIVE__SUB_NEXT_RUN = 4,    /* joined during a run of its re-run query: needs one that begins later */
-    KL_LIVE__SUB_NEW_COLUMNS = 8, /* the result's columns have changed and the client does not know yet */
-    KL_LIVE__SUB_COUNTED = 16,    /* against its user's limit */
-    KL_LIVE__SUB_STARTED = 32,    /* its client has the acknowledgement, or a load brings it */
-    KL_LIVE__SUB_FLUSHES = 64,    /* stands in hub->flush_subs */
+    KL_LIVE__SUB_MEMBER = 1,  /* the subscription is a member of its group */
+    KL_LIVE__SUB_SYNCING = 2, /* a sync point is in progress or is waiting for a load slot */
+    /* joined while its re-run query was running, and must wait for a run that starts later */
+    KL_LIVE__SUB_NEXT_RUN = 4,
+    KL_LIVE__SUB_NEW_COLUMNS = 8, /* the result's columns have changed, and the client has not been notified yet */
+    KL_LIVE__SUB_COUNTED = 16,    /* counted against the user's subscription limit */
+    KL_LIVE__SUB_STARTED = 32,    /* the acknowledgement has been sent, or a load is about to send it */
+    KL_LIVE__SUB_FLUSHES = 64,    /* listed in hub->flush_subs */
 };
+/* Returns the subscription's id, borrowed from `s`. */
 static inline struct kl_slice kl_live__sub_id(const struct kl_live__sub *s) { return kl_slice(s->id, s->id_len); }
-/* Whose rows it reads, by EXECUTE AS USER; empty: its client's own. */
+/* Returns the user named in EXECUTE AS USER, or an empty slice if the subscription runs as the client's own user. */
 static inline struct kl_slice kl_live__sub_as(const struct kl_live__sub *s) {
     return kl_slice(s->id + s->id_len, s->as_len);
 }
+
+/* Returns the subscription that contains an entry of client->subs. */
 static inline struct kl_live__sub *kl_live__sub_of(struct kl_live__map_link *link) {
     return KL_CONTAINER_OF(link, struct kl_live__sub, link);
 }
-/* The only place that assigns a state. Asserts that the transition is allowed. */
+/* Sets the subscription's state, and asserts that the transition is allowed. No other function assigns the state. */
 void kl_live__sub_move(struct kl_live__sub *s, enum kl_live__state to);
-struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id); /* NULL */
-void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f); /* a change; takes the reference */
+/* Returns the client's subscription with this id, or NULL. */
+struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id);
+/* Queues a change message for the client, taking over the caller's reference to `f`. */
+void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f);
+/* Encodes an acknowledgement and queues it for the client. */
 void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ack);
+/* Makes `g` the subscription's group, and moves the subscription's hold from the previous group to `g`. */
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g);
-bool kl_live__sub_count(struct kl_live__sub *s); /* false: its user has as many as allowed */
+/* Counts the subscription against its user's limit. Returns false if the user has reached the limit. */
+bool kl_live__sub_count(struct kl_live__sub *s);
 /* Records the size of the subscription's query and sets. Returns KL_E_TOO_LARGE if the user's subscriptions would hold
  * too much together. */
 enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
-void kl_live__sub_watch_flushes(struct kl_live__sub *s); /* it hears when rows move to a storage: flush_events.c */
-void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text); /* code NULL: without a word */
+/* Registers the subscription for an event whenever rows are flushed to a storage (flush_events.c). */
+void kl_live__sub_watch_flushes(struct kl_live__sub *s);
+/* Ends the subscription, which may free it. Sends an error with `code` and `text` to the client, unless `code` is
+ * NULL. */
+void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text);
+/* Ends the subscription and reports `err` to the client. Internal errors are also logged. */
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err);
-/* A task that referred to it is over. Frees the subscription when it has ended and this was the last. */
+/* Releases a task's reference to the subscription. Frees the subscription if it has ended and this was the last
+ * reference. */
 void kl_live__sub_release(struct kl_live__sub *s);
+/* Frees a subscription that has ended or was never added to its client. */
 void kl_live__sub_free(struct kl_live__sub *s);
 
-/* ---- joining, falling behind, catching up (catch_up.c); on the loop ---- */
-/* Continues a subscription that can: joins its group, or goes on from storage at its cursor. Called when it begins, and
- * whenever what it waits for may be there. */
+/* ---- joining, falling behind and catching up (catch_up.c); on the event loop ---- */
+/* Advances the subscription if possible: joins its group, continues its load, or starts to catch up from its cursor.
+ * Called when the subscription starts, and whenever something that it waits for may have become available. */
 void kl_live__sub_continue(struct kl_live__sub *s);
-/* One more change. seq: of the row that changed. Does not take the reference. */
+/* Sends or buffers one change, depending on the subscription's state. `seq` is the _seq of the change. The caller keeps
+ * its reference to `f`. */
 void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq);
-/* A change could not be sent or kept: the subscription goes on from storage after `seq`. */
+/* Handles a change that could not be sent or buffered. The subscription will read the changes after `seq` from
+ * storage. */
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
-/* Its table was altered: binds the query again and goes on after `seq`, or ends. */
+/* Binds the query again after its table was altered, and continues with the changes after `seq`. Ends the subscription
+ * if the query is no longer valid. */
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq);
-/* The claims of the client's own user (`as` is empty), or of one whom it acts as, are these now. Subscriptions that
- * were bound with others begin again. */
+/* Restarts the subscriptions that were bound with claims other than `claims`. `as` selects the subscriptions that act
+ * as that user; if it is empty, those of the client's own user are checked. */
 void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims);
 
-/* ---- has a client everything that was committed? (sync.c) ---- */
-void kl_live__syncs_answer(struct kl_live_client *c); /* live->answer_syncs */
-void kl_live__syncs_drop(struct kl_live_client *c);   /* the client is closed */
+/* ---- sync requests, which wait until a client has all committed changes (sync.c) ---- */
+/* Sends `synced` for each completed sync request of the client, in order. Called through live->respond_to_syncs. */
+void kl_live__syncs_answer(struct kl_live_client *c);
+/* Discards the pending sync requests of a client that is closing. */
+void kl_live__syncs_drop(struct kl_live_client *c);
 
-/* ---- requests to subscribe (subscribe.c, act_as.c) ---- */
-/* The session and the query of a request, without its EXECUTE AS USER. ret_as: the user that it names, or empty. Texts
- * borrow from req and arena. */
+/* ---- subscribe requests (subscribe.c, act_as.c) ---- */
+/* Resolves the optional EXECUTE AS USER of a request. Sets *ret to the session in which the query runs, *ret_as to the
+ * named user or an empty slice, and *ret_sql to the inner query. Fails if the client may not act as that user. The
+ * strings are borrowed from `c`, `req` and `arena`. */
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err);
-/* A user was changed or dropped: ends the subscriptions of others that may not act as that user any more. Any
- * thread. */
+/* Posts a task to the hub's event loop after `user` was changed or dropped. The task ends the subscriptions whose
+ * clients may no longer act as that user. May be called on any thread. */
 void kl_live__act_as_check(struct kl_live__hub *h, struct kl_slice user);
 
 /* ---- subscription groups (group.c) ---- */
 struct kl_live__group {
-    struct kl_live__map_link link;   /* writer: in the registry; tag: the change that it was last found for. Of a re-run
-                                        query: in hub->reruns */
-    struct kl_live__query *query;    /* constant, owned */
+    /* Entry in the writer thread's registry; the tag is the number of the last change for which the group was found.
+     * For a re-run query, this is the entry in hub->reruns instead. */
+    struct kl_live__map_link link;
+    struct kl_live__query *query;    /* constant; owned */
     struct kl_live__hub *hub;        /* constant */
-    struct kl_live__partition *part; /* writer; NULL: not registered (any more) */
-    struct kl_live__rerun *rerun;    /* loop; NULL: none, or it has not begun */
+    struct kl_live__partition *part; /* writer thread: partition at which the group is registered, or NULL */
+    /* event loop: state of the re-run query; NULL for other queries and before it has started */
+    struct kl_live__rerun *rerun;
     union {
         struct kl_live__sub *one, **many;
-    } subs;          /* loop: members */
-    uint32_t n_subs; /* loop */
-    uint32_t holds;  /* loop: subscriptions, sync points and loads that point here */
-    uint32_t left;   /* loop: members that left since the writer was last notified */
-    bool leaving;    /* loop: the writer is asked whether it can forget the group */
-    /* The compiler may read the next four fields with one load, so the loop must write nothing in their word. */
-    _Alignas(8) uint32_t joins; /* writer: members that joined, minus those that were reported to have left */
-    bool lost;                  /* writer: the loop is too far behind; until the next sync point nothing more is sent */
-    uint8_t lane;               /* constant: of the subscription that it was made for */
-    uint16_t subquery;          /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */
-    struct kl_live__guarded *guarded; /* constant, owned; NULL: the plan has no subqueries */
-    /* loop: called when nobody holds the group. NULL: free it */
+    } subs;          /* event loop: the member subscriptions */
+    uint32_t n_subs; /* event loop: number of members */
+    uint32_t holds;  /* event loop: number of subscriptions, sync points and loads that refer to the group */
+    uint32_t left;   /* event loop: number of members that have left since the writer thread was last notified */
+    bool leaving;    /* event loop: a request to unregister the group is pending at the writer thread */
+    /* The compiler may read the next four fields with a single load, so the event loop must not write to any part of
+     * their word. */
+    /* writer thread: number of members that have joined, minus those reported to have left */
+    _Alignas(8) uint32_t joins;
+    bool lost;    /* writer thread: changes were dropped, so none are sent until the next sync point */
+    uint8_t lane; /* constant: lane of the subscription for which the group was created */
+    /* constant: 0 for an ordinary group; for a watcher, the 1-based index of its subquery in the plan */
+    uint16_t subquery;
+    struct kl_live__guarded *guarded; /* constant and owned; NULL if the plan has no policy subqueries */
+    /* event loop: called when the last hold is released; if NULL, the group is freed instead */
     void (*unused)(struct kl_live__group *g);
 };
-/* The sets of a group with one subscription. Each is counted, or NULL. */
+/* The policy sets of a group, which has exactly one subscription. Each pointer to sets is a counted reference or
+ * NULL. */
 struct kl_live__guarded {
     struct kl_live__group *group;
-    struct kl_sets *active;           /* writer: changes are matched with them; NULL: the group is lost */
-    bool is_stale;                    /* writer: a commit since the last sync point has changed them */
-    struct kl_sets *read;             /* loop: of the last sync point's snapshot */
-    struct kl_sets *told;             /* loop: the client's rows are right under them, at its cursor; NULL: not known */
-    bool is_rereading;                /* loop: the sync point on its way comes right after a reading */
-    struct kl_live__group watchers[]; /* one for each subquery */
+    struct kl_sets *active; /* writer thread: sets used to match changes; NULL while the group receives no changes */
+    bool is_stale;          /* writer thread: a commit since the last sync point has changed the sets */
+    struct kl_sets *read;   /* event loop: sets read from the snapshot of the last sync point */
+    /* event loop: sets under which the client's rows are correct at its cursor; NULL if unknown */
+    struct kl_sets *told;
+    bool is_rereading;                /* event loop: the pending sync point directly follows a read of the sets */
+    struct kl_live__group watchers[]; /* one watcher for each policy subquery */
 };
-struct kl_live__group *kl_live__group_new(
-    const struct kl_live__sub *s, struct kl_live__query *q); /* owns q; nobody holds it */
+/* Creates a group for subscription `s`, with no holds and no members. The group takes ownership of `q`. */
+struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct kl_live__query *q);
+/* Frees a group and its query. The group must have no members and no re-run state. */
 void kl_live__group_free(struct kl_live__group *g);
+/* Adds a hold, which keeps the group alive. */
 void kl_live__group_hold(struct kl_live__group *g);
+/* Releases a hold. Releasing the last one calls g->on_unused or frees the group, unless a request to unregister it is
+ * pending. */
 void kl_live__group_unhold(struct kl_live__group *g);
+/* Adds a subscription to the members of the group. */
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s);
+/* Removes a member from the group. The last member takes its index. */
 void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s);
+/* Returns the member at index `i`. */
 static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__group *g, uint32_t i) {
     return g->n_subs == 1 ? g->subs.one : g->subs.many[i];
 }
+
+/* Returns true if `a` can be used in place of `b`: both are on the same event loop, their queries are equal, and `a`
+ * has no policy sets. */
 static inline bool kl_live__group_same(const struct kl_live__group *a, const struct kl_live__group *b) {
     return a->hub == b->hub && a->guarded == NULL && kl_live__query_equal(a->query, b->query);
 }
 
 /* ---- sync points (sync_point.c) ---- */
 struct kl_live__sync_point {
-    struct kl_shard_call call; /* to the writer */
-    struct kl_task reply;      /* and back */
+    struct kl_shard_call call; /* request to the writer thread */
+    struct kl_task reply;      /* reply to the event loop */
     struct kl_live__hub *hub;
     struct kl_live__sub *sub;
-    struct kl_live__group *group;  /* held: to join, or joined already */
-    struct kl_live__group *joined; /* out: the group that sub is a member of now: `group` or an equal one */
-    bool join, snapshot;           /* in */
-    enum kl_rc rc;                 /* out; KL_E_STALE_PLAN: the table has another version than the query */
-    int64_t upto; /* out: everything up to here was committed before, everything after it gets a higher _seq */
-    struct kl_snapshot *snap; /* out, when wanted; whoever takes it sets this to NULL */
-    /* Of a guarded query. sets, counted: in, those of the sync point before; out, NULL unless they still hold. */
+    struct kl_live__group *group;  /* group to join, or already joined; the sync point has a hold on it */
+    struct kl_live__group *joined; /* output: the group that `sub` has joined, which is `group` or an equal one */
+    bool join, snapshot;           /* input: whether to join the group, and whether to take a snapshot */
+    enum kl_rc rc;                 /* output: KL_E_STALE_PLAN if the query was bound to another version of the table */
+    /* output: every change up to this _seq was committed before the sync point, and later changes get a higher _seq */
+    int64_t upto;
+    /* output, if requested; code that takes ownership of the snapshot sets this field to NULL */
+    struct kl_snapshot *snap;
+    /* Counted reference to the policy sets, if the query has any. On input, these are the sets read at the previous
+     * sync point. The writer thread resets the field to NULL unless they are still valid. */
     struct kl_sets *sets;
-    int64_t rows_moved, sets_moved; /* out: the last UPDATE that may have changed what the guard, or a set, reads */
+    /* output: _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy
+     * subquery */
+    int64_t rows_moved, sets_moved;
     void (*done)(struct kl_live__sync_point *p);
 };
-/* Asks the writer for one. done runs on the loop, and releases the subscription (kl_live__sub_release). */
+/* Requests a sync point from the writer thread. `done` runs on the event loop and must call kl_live__sub_release. */
 void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done)(struct kl_live__sync_point *p));
-/* False: the engine has stopped, so no answer will come. */
+/* Posts a call to a writer thread, even if its mailbox is full. Returns false if the engine has stopped, in which case
+ * the call never runs. */
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
 
-/* ---- sets (sets.c) ---- */
-/* Reads them at the snapshot of p, in the query pool. done gets a copy of p with `sets` and `rc`, on the loop. The
- * subscription keeps its slot meanwhile. */
+/* ---- policy sets (sets.c) ---- */
+/* Reads the policy sets from the snapshot of `p` in the query pool. `done` runs on the event loop and receives a copy
+ * of `p` with `sets` and `rc` filled in. The subscription keeps its load slot meanwhile. */
 void kl_live__sets_read(
     struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
 
-/* ---- re-run queries (rerun.c); on the loop ---- */
-/* s->group has a re-run query. altered: called when the query reads other partitions now, or is none any more. */
+/* ---- re-run queries (rerun.c); on the event loop ---- */
+/* Adds a subscription with a re-run query to an equal group, or starts its own group, and schedules a run. `altered` is
+ * called if, after a schema change, the query reads other partitions or is no longer a re-run query. */
 void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq));
-void kl_live__rerun_catch_up(struct kl_live__sub *s);     /* BEHIND: sends the whole result if the client has room */
-void kl_live__rerun_invalidate(struct kl_live__group *g); /* something that the query reads has changed */
-bool kl_live__rerun_is_current(const struct kl_live__group *g); /* nothing has, since the last run that has ended */
+/* Sends the whole result to a subscription in state BEHIND, if its output queue has space and no run is in progress. */
+void kl_live__rerun_catch_up(struct kl_live__sub *s);
+/* Schedules a run because data that the query reads has changed. */
+void kl_live__rerun_invalidate(struct kl_live__group *g);
+/* Returns true if nothing that the query reads has changed since its last completed run. */
+bool kl_live__rerun_is_current(const struct kl_live__group *g);
 /* Returns the monotonic time at which the last completed run began. */
 int64_t kl_live__rerun_began_ns(const struct kl_live__group *g);
-void kl_live__reruns_free(struct kl_live__hub *h); /* at the end: no thread runs any more */
+/* Frees all re-run queries of the hub. Called at shutdown, after all threads have stopped. */
+void kl_live__reruns_free(struct kl_live__hub *h);
 
-/* ---- turns of re-run queries (rerun_turns.c); on the loop ---- */
+/* ---- fair scheduling of re-run queries (rerun_turns.c); on the event loop ---- */
 struct kl_live__turn {
-    struct kl_live__run_queue *queue; /* of the user for whom it waits or runs; NULL: it does neither */
+    struct kl_live__run_queue *queue; /* queue of the user for whom the run is waiting or running; NULL otherwise */
     struct kl_live__turn *next;
 };
-/* Returns the number of runs that wait or run for a user. */
+/* Returns the number of waiting and active runs of a user. */
 size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
 /* Appends a run to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
 /* Returns the next run that may start, which counts as running from now on, or NULL. */
 struct kl_live__turn *kl_live__turn_next(struct kl_live__hub *h);
-/* Returns the user for whom it waits or runs, borrowed until it ends. */
+/* Returns the user for whom a run is waiting or running. The name is valid until the turn ends. */
 struct kl_slice kl_live__turn_user(const struct kl_live__turn *t);
 /* Ends a turn that kl_live__turn_next has returned. */
 void kl_live__turn_end(struct kl_live__hub *h, struct kl_live__turn *t);
-/* Frees the queues. No thread runs any longer. */
+/* Frees the per-user queues. Called at shutdown, after all threads have stopped. */
 void kl_live__turns_free(struct kl_live__hub *h);
 
-/* ---- hubs (hub.c): what the subscriptions of one loop share ---- */
+/* ---- hubs (hub.c): the state shared by all subscriptions of one event loop ---- */
 struct kl_live__slot_waiter {
     struct kl_live__slot_waiter *next;
     struct kl_live__sub *sub;
     void (*ready)(struct kl_live__sub *s);
 };
 struct kl_live__lane {
-    struct kl_live__slot_waiter *first, *last; /* owned */
+    /* queue of subscriptions waiting for a load slot; the entries are owned */
+    struct kl_live__slot_waiter *first, *last;
     unsigned n_loads;
 };
 struct kl_live__hub {
     struct kl_live *live;
     struct kl_loop *loop;
     uint16_t index;
-    struct kl_live__hub *next; /* constant once it is in live->hubs */
-    /* loop */
+    struct kl_live__hub *next; /* next hub in live->hubs; constant once the hub has been added */
+    /* The following fields belong to the event loop. */
     struct kl_plan_cache *plans;
-    struct kl_live_client **to_wake; /* clients with output that their connections have not heard of */
+    struct kl_live_client **to_wake; /* clients with new output whose connections have not been notified yet */
     size_t first_to_wake, n_to_wake, cap_to_wake;
-    int64_t committed_ns; /* of the oldest commit that these have to hear of; 0: none */
+    int64_t committed_ns; /* time of the oldest commit for which these notifications are pending, or 0 */
     struct kl_task wake;
-    bool waking;  /* `wake` is posted */
-    bool working; /* between hub_begin and hub_end */
+    bool waking;  /* the `wake` task has been posted */
+    bool working; /* true between kl_live__hub_begin and kl_live__hub_end */
     struct kl_live__queued *spare;
     size_t n_spare;
     struct kl_live__lane lanes[KL_LIVE__LANES];
     size_t n_slot_waiters;
     unsigned n_loads, last_lane;
-    struct kl_live__load *waiting_loads;                 /* they wait for their clients and hold a snapshot */
-    struct kl_delayed sweep;                             /* breaks off those whose snapshots are old */
-    bool sweeping;                                       /* `sweep` is posted */
-    struct kl_live__map reruns;                          /* groups of re-run queries */
-    struct kl_delayed evict;                             /* ends those whose results hold memory that others need */
-    bool evicting;                                       /* `evict` is posted */
-    struct kl_map run_queues;                            /* user -> struct kl_live__run_queue, owned */
-    struct kl_live__run_queue *first_queue, *last_queue; /* those with waiting runs, in the order of their turns */
+    struct kl_live__load *waiting_loads; /* loads that hold a snapshot while they wait for their clients to read */
+    struct kl_delayed sweep;             /* timer that interrupts waiting loads whose snapshots have expired */
+    bool sweeping;                       /* the `sweep` timer is set */
+    struct kl_live__map reruns;          /* groups of re-run queries */
+    struct kl_delayed evict;             /* timer that ends re-run subscriptions whose memory the budget reclaims */
+    bool evicting;                       /* the `evict` timer is set */
+    struct kl_map run_queues;            /* user -> struct kl_live__run_queue, owned */
+    struct kl_live__run_queue *first_queue, *last_queue; /* queues with waiting runs, in round-robin order */
     unsigned n_runs;
-    struct kl_live__sub **flush_subs; /* they asked to hear of flushes */
+    struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;
-    /* guards changes of the lists of clients and of their subscriptions; the loop reads without it */
+    /* Protects modifications of the client list and of each client's subscriptions. The event loop reads them without
+     * the lock. */
     pthread_mutex_t lock;
     struct kl_live_client *clients, *last_client;
-    /* any thread */
-    _Atomic size_t backlog; /* bytes of change batches that were posted and not delivered */
+    /* The following fields may be read by any thread. */
+    _Atomic size_t backlog; /* bytes in change batches that have been posted but not delivered yet */
     _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes,
-        n_stalled;             /* written by the loop */
-    struct kl_histogram event; /* from a commit until its events were given to the sockets */
+        n_stalled;             /* counters; written only by the event loop */
+    struct kl_histogram event; /* latency from a commit until its events are handed to the sockets */
 };
-struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop); /* on that loop; made when needed */
+/* Returns the hub of an event loop, and creates it on first use. Must be called on that loop. */
+struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop);
+/* Frees a hub after its clients and re-run queries have been freed. */
 void kl_live__hub_free(struct kl_live__hub *h);
-/* Around everything that comes from another thread. The end tells connections of their output. */
+/* Begins the handling of a task that was posted to the event loop. Connections are not notified of output until
+ * kl_live__hub_end. Calls must not be nested. */
 void kl_live__hub_begin(struct kl_live__hub *h);
+/* Ends the handling of a posted task, and notifies the connections that have new output. */
 void kl_live__hub_end(struct kl_live__hub *h);
-void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c); /* c has output */
-/* A slot for a load of s: true: there is one. False: `ready` is called when there is one, and releases s. */
+/* Schedules a notification that client `c` has output. */
+void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c);
+/* Acquires a load slot for `s`, and returns true if one is free. Otherwise queues `s` and returns false; `ready` is
+ * then called when a slot is free, and must call kl_live__sub_release. */
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s));
+/* Releases the load slot of `s`, and resumes waiting subscriptions in round-robin order of their lanes. */
 void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s);
 
-/* ---- change batches: from a writer (change_batch.c) to a loop (deliver.c) ---- */
+/* ---- change batches, sent from a writer thread (change_batch.c) to an event loop (deliver.c) ---- */
 enum kl_live__event_kind {
-    KL_LIVE__CHANGED,      /* text: the event for each subscription (encode.c) */
-    KL_LIVE__LOST,         /* the loop is too far behind: nothing more comes until the next sync point */
-    KL_LIVE__SETS_CHANGED, /* the same, since the commit that begins at `seq` changes the group's sets */
-    KL_LIVE__INVALIDATED,  /* a row that the re-run query has read has changed */
-    KL_LIVE__ALTERED,      /* the table was altered: the writer has forgotten the group */
-    KL_LIVE__GROUP_ENDED,  /* text: of the error `code`; the writer has forgotten the group */
+    KL_LIVE__CHANGED, /* a row has changed; `text` is the encoded event for each subscription (encode.c) */
+    KL_LIVE__LOST,    /* changes from `seq` on were dropped, and no more are sent until the next sync point */
+    /* like KL_LIVE__LOST, because the commit that starts at `seq` changes the group's policy sets */
+    KL_LIVE__SETS_CHANGED,
+    KL_LIVE__INVALIDATED, /* a row that the re-run query read has changed */
+    KL_LIVE__ALTERED,     /* the table was altered, and the writer thread has unregistered the group */
+    KL_LIVE__GROUP_ENDED, /* the writer thread has unregistered the group because of an error; see `code` and `text` */
 };
 struct kl_live__event {
     struct kl_live__group *group;
-    struct kl_frame *text; /* counted; NULL: none */
+    struct kl_frame *text; /* counted reference, or NULL */
     int64_t seq;
     const char *code;
     enum kl_live__event_kind kind;
@@ -559,55 +677,76 @@ struct kl_live__change_batch {
     size_t n, cap, bytes;
     struct kl_live__event events[];
 };
+/* Adds a change event for the group to the current batch; the caller keeps its reference to `event`. If the event
+ * loop's backlog is too large, marks the group as lost instead. */
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq);
-/* The group's subscriptions read by themselves what has changed from seq on. */
+/* Stops sending changes to the group. Its subscriptions read the changes from `seq` onward from storage. */
 void kl_live__batch_lose(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
+/* Stops sending changes to the group, because the commit that starts at `seq` changes its policy sets. */
 void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
-/* Ends a group and removes it from the registry. */
+/* Removes the group from the registry, and adds an event that makes its subscriptions bind their query again. */
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
+/* Removes the group from the registry, and adds an event that ends its subscriptions with an error. `code` must be a
+ * static string; `text` is copied. */
 void kl_live__batch_error(struct kl_live__registry *r, struct kl_live__group *g, const char *code, const char *text);
-void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g); /* of a re-run query */
+/* Adds an event that makes the group's re-run query run again. */
+void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g);
+/* Starts collecting the events of one commit or schema change. */
 void kl_live__batches_begin(struct kl_live__registry *r);
+/* Posts each collected batch to its event loop. */
 void kl_live__batches_post(struct kl_live__registry *r);
-void kl_live__deliver(struct kl_task *t); /* live->deliver */
+/* Delivers a change batch on its event loop, and frees the batch. Called through live->deliver. */
+void kl_live__deliver(struct kl_task *t);
 
-/* ---- the whole (live.c) ---- */
+/* ---- global state (live.c) ---- */
 struct kl_live {
     struct kl_live_options o;
     struct kl_engine *engine;
     struct kl_store *store;
-    struct kl_live__registry *_Atomic registries; /* one a writer, set by kl_live_attach */
+    struct kl_live__registry *_Atomic registries; /* one for each writer thread; set by kl_live_attach */
     unsigned n_registries;
-    void (*deliver)(struct kl_task *t); /* takes a change batch on its loop */
+    void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
     void (*answer_syncs)(struct kl_live_client *c);
-    int64_t started_us, started_ns; /* by the wall clock and by the steady one */
-    bool over;                      /* the engine has stopped, and so have the loops */
+    int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
+    bool over;                      /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
     pthread_mutex_t lock;
-    struct kl_live__hub *_Atomic hubs; /* newest first; added under lock, never removed */
-    struct kl_map per_user;            /* guarded by lock: user -> number of subscriptions */
-    struct kl_map held_kb;             /* guarded by lock: user -> size of their queries and sets */
+    struct kl_live__hub *_Atomic hubs; /* list of hubs, newest first; hubs are added under `lock` and never removed */
+    struct kl_map per_user;            /* user -> number of subscriptions; protected by `lock` */
+    struct kl_map held_kb; /* user -> size of the user's queries and policy sets in KiB; protected by `lock` */
 };
+/* Returns the time since startup in hundredths of a second. */
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->started_ns) / 10000000);
 }
 
+/* Returns the maximum number of rows per batch: the subscription's option, or else the server's default. */
 static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
     int64_t given = s->options != NULL ? s->options->batch_size : -1;
     return given > 0 ? given : s->client->hub->live->o.default_batch_size;
 }
 
-/* ---- what the engine calls (struct kl_engine_listener) ---- */
-void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n); /* match_changes.c */
-bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);      /* the same */
-bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);   /* registry.c */
-void kl_live__table_changed(
-    void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq); /* table_changed.c */
-void kl_live__flushed(void *ctx, const struct kl_flushed *f);                            /* flush_events.c */
-/* system_live.c */
+/* ---- callbacks for the engine (struct kl_engine_listener) ---- */
+/* Matches the changes of a commit against the registered groups, on the writer thread (match_changes.c). */
+void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n);
+/* Returns true if live queries need the old versions of rows that change in this partition. Runs on the writer thread
+ * (match_changes.c). */
+bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
+/* Returns true if the partition has so many listeners that even a very large commit must report each row. Runs on the
+ * writer thread (registry.c). */
+bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
+/* Handles an altered table, or a dropped one if `table` is NULL. Runs on every writer thread (table_changed.c). */
+void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq);
+/* Posts a flush event to every event loop, if any subscription has requested such events (flush_events.c). */
+void kl_live__flushed(void *ctx, const struct kl_flushed *f);
+/* Calls `visit` with each row of system.live, while holding a hub's lock. Runs on any thread (system_live.c). */
 enum kl_rc kl_live__live_rows(
     void *ctx, enum kl_rc (*visit)(void *vctx, const struct kl_val *vals), void *vctx, struct kl_err *err);
+/* Implements KILL LIVE QUERY by posting a request to the subscription's event loop. Returns KL_E_NOT_FOUND for an
+ * unknown id. Runs on any thread. */
 enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice live_id, struct kl_err *err);
+/* Ends the subscriptions of a user who was changed or dropped, and checks those that act as that user again. Runs on
+ * any thread, and takes effect asynchronously. */
 void kl_live__user_changed(void *ctx, struct kl_slice user);
 
 #endif

@@ -1,4 +1,4 @@
-/* Live queries as a whole: made, wired to the engine, counted and freed. */
+/* Creates the live query service, connects it to the engine, collects its statistics and frees it. */
 #include "live/registry.h"
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
@@ -41,7 +41,8 @@ struct kl_engine_listener kl_live_listener(struct kl_live *l) {
 void kl_live_attach(struct kl_live *l, struct kl_engine *e) {
     l->engine = e;
     l->store = kl_engine_store(e);
-    /* The servers of a cluster number their connections apart, so that a live_id means one subscription. */
+    /* Each node of a cluster numbers its connections in a separate range, so that a live_id is unique across the
+     * cluster. */
     l->next_client = (KL_MAX(kl_engine_ids(e)->node >> 12, (uint64_t)1) - 1) * UINT64_C(1000000000000);
     l->n_registries = kl_engine_writers(e);
     struct kl_live__registry *r = kl_xcalloc(l->n_registries, sizeof(*r));
@@ -51,7 +52,7 @@ void kl_live_attach(struct kl_live *l, struct kl_engine *e) {
     atomic_store_explicit(&l->registries, r, memory_order_release);
 }
 
-/* The loop has ended, and so has everything that was under way. */
+/* Frees a hub with its clients and re-run queries. Its event loop and all pending tasks must have ended. */
 static void free_hub(struct kl_live__hub *h) {
     for (size_t i = h->first_to_wake; i < h->n_to_wake; i++) {
         h->to_wake[i]->to_wake = false;
@@ -78,7 +79,7 @@ void kl_live_free(struct kl_live *l) {
         return;
     }
     l->over = true;
-    /* Subscriptions let go of their groups first; groups that a writer still has are freed with its registry. */
+    /* The subscriptions release their groups first. Groups that are still registered are freed with their registry. */
     for (struct kl_live__hub *h = l->hubs, *next; h != NULL; h = next) {
         next = h->next;
         free_hub(h);

@@ -1,118 +1,133 @@
-/* Live queries: a client's copy of a query's rows stays equal to what a fresh SELECT would return.
+/* Live queries keep a client's copy of a query's rows equal to what a new SELECT would return.
  *
- * A client subscribes to a query. It gets an acknowledgement with the schema, the matching rows in batches if it asked
- * for them, and from then on each change in the order of commits, without gaps or duplicates.
+ * A client subscribes to a query. It receives an acknowledgement with the schema, then the matching rows in batches if
+ * it requested them, and then each change in commit order, without gaps or duplicates.
  *
- * What a client can rely on
+ * Clients can rely on the following:
  *
- *   - Every message has a _seq above those of the messages before it, deletions included. So the highest _seq that it
- *     has seen is the cursor from which it can resume (`from`), wherever the connection broke.
- *   - A row that begins to match the filter is an insert, one that no longer matches is a delete.
- *   - A resume sends what has changed since `from`. If that cannot be told any more, the acknowledgement says
- *     "resync": true and all rows follow.
- *   - After an ALTER TABLE that changes the columns of the result, the acknowledgement comes again, with "resync": true
- *     and all rows. A client that asked for changes only gets the acknowledgement alone. Other ALTER TABLEs are silent,
- *     except on STREAM tables: their subscriptions get all rows again.
- *   - A slow client loses nothing: the server reads from storage what the client has missed. Such a change may be a
- *     delete of a key that the client does not have, or an update of a row that is new to it. So apply a delete as
- *     "remove if present", and an insert or update as "put".
- *   - A filter that fails on a row, such as a division by zero, ends the subscription with an error. It never hides or
- *     shows the row. */
+ * - Every message, including a deletion, has a higher _seq than the messages before it. The highest _seq that a client
+ *   has seen is therefore a cursor from which it can resume (`from`), no matter where the connection broke.
+ * - A row that starts to match the filter is sent as an insert, and a row that no longer matches as a delete.
+ * - A resume sends the changes since `from`. If they can no longer be determined, the acknowledgement contains
+ *   "resync": true and all rows follow.
+ * - After an ALTER TABLE that changes the columns of the result, the acknowledgement is sent again with "resync": true,
+ *   followed by all rows. A client that requested only changes receives just the acknowledgement. Other ALTER TABLE
+ *   statements send nothing, except on STREAM tables, whose subscriptions receive all rows again.
+ * - A slow client loses nothing, because the server reads the missed changes from storage. Such a change may delete a
+ *   key that the client does not have, or update a row that is new to it. Clients must therefore apply a delete as
+ *   "remove if present", and an insert or update as an upsert.
+ * - If the filter fails on a row, for example with a division by zero, the subscription ends with an error. The row is
+ *   never silently included or omitted. */
 #ifndef KL_LIVE_H
 #define KL_LIVE_H
 
 #include "engine/engine.h"
 
-/* One message, encoded once, shared by every connection that gets the same bytes. */
+/* An encoded message. A frame is reference-counted and shared by all connections that receive the same bytes. */
 struct kl_frame;
+/* Adds a reference to the frame. Thread-safe. */
 void kl_frame_ref(struct kl_frame *f);
+/* Releases a reference, and frees the frame if it was the last one. Accepts NULL. Thread-safe. */
 void kl_frame_unref(struct kl_frame *f);
+/* Returns the JSON text of the message, which is valid as long as the frame. */
 struct kl_slice kl_frame_json(const struct kl_frame *f);
-/* The same bytes as a gzip member, made at most once. Empty if that is not smaller or the message is under 512
- * bytes. Any thread. */
+/* Returns the message compressed as a gzip member, which is computed at most once. Returns an empty slice if
+ * compression saves nothing or the message is shorter than 512 bytes. Thread-safe. */
 struct kl_slice kl_frame_gzip(struct kl_frame *f);
 
 struct kl_live;
 struct kl_live_options {
     struct kl_engine *engine;
-    /* Past one of the next three, a subscription reads from storage what it has missed. */
-    size_t max_output_bytes;            /* queued for one connection; 0: 1 MiB */
-    size_t max_kept_bytes;              /* changes that arrive while a subscription's rows are read; 0: 256 KiB */
-    size_t max_backlog_bytes;           /* changes that a loop has not taken yet; 0: 64 MiB */
-    int64_t max_snapshot_ms;            /* how long one snapshot of the store is read; 0: 5000 */
-    uint32_t max_per_user;              /* 0: no limit */
-    uint32_t max_per_connection;        /* 0: no limit */
-    uint32_t default_batch_size;        /* 0: 1000 */
-    int64_t reevaluate_min_interval_ms; /* between two runs of a re-run query; 0: 50 */
-    size_t max_result_bytes;            /* of a re-run query; 0: 4 MiB */
-    struct kl_budget *budget;           /* is charged for these results; NULL: none */
+    /* If one of the next three limits is exceeded, the subscription falls behind and reads the missed changes from
+     * storage. */
+    size_t max_output_bytes;     /* output queued for one connection; 0 means 1 MiB */
+    size_t max_kept_bytes;       /* changes buffered while a subscription's rows are being read; 0 means 256 KiB */
+    size_t max_backlog_bytes;    /* changes that an event loop has not processed yet; 0 means 64 MiB */
+    int64_t max_snapshot_ms;     /* maximum time for reading from one snapshot of the store; 0 means 5000 */
+    uint32_t max_per_user;       /* maximum number of subscriptions per user; 0 means no limit */
+    uint32_t max_per_connection; /* maximum number of subscriptions per connection; 0 means no limit */
+    uint32_t default_batch_size; /* rows per batch if the client specifies no size; 0 means 1000 */
+    int64_t reevaluate_min_interval_ms; /* minimum time between two runs of a re-run query; 0 means 50 */
+    size_t max_result_bytes;            /* maximum size of a re-run query's result; 0 means 4 MiB */
+    struct kl_budget *budget; /* memory budget to which the results of re-run queries are charged; may be NULL */
 };
-/* Order at start: kl_live_new, kl_engine_start with kl_live_listener in its options, kl_live_attach. */
+/* Creates the live query service. At startup, call kl_live_new, then kl_engine_start with kl_live_listener in its
+ * options, and then kl_live_attach. */
 struct kl_live *kl_live_new(const struct kl_live_options *o);
+/* Returns the callbacks through which the engine reports commits, schema changes and user changes to `l`. */
 struct kl_engine_listener kl_live_listener(struct kl_live *l);
+/* Connects `l` to the started engine, and creates a registry for each writer thread. */
 void kl_live_attach(struct kl_live *l, struct kl_engine *e);
-void kl_live_free(struct kl_live *l); /* after the engine stopped */
+/* Frees the service and its remaining clients. Call it after the engine has stopped. Accepts NULL. */
+void kl_live_free(struct kl_live *l);
 
-/* ---- a connection, as live queries see it ---- */
+/* ---- clients: the live query state of one connection ---- */
 struct kl_live_client;
 struct kl_live_client_ops {
     void *ctx;
-    /* On the connection's loop: frames are waiting. Never called from within a call of the connection's own, nor after
-     * kl_live_client_close. */
+    /* Called on the connection's event loop when frames are waiting. It is never called from within a call that the
+     * connection makes, nor after kl_live_client_close. */
     void (*ready)(void *ctx);
 };
-/* Of the session only user, role, acts_for_all and whether it has an agent are used.
- * All calls for a client are made on its connection's loop. */
+/* Creates a client for a connection. Only the session's user, role and acts_for_all are used, and whether it has an
+ * agent. All calls for a client must be made on the connection's event loop. */
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);
-/* Of its newest login: the session (struct kl_grant), for system.live, and the claims, which are copied. When they say
- * something else than before, the subscriptions that may read them get all their rows again. */
+/* Records the session id (see struct kl_grant) and the claims of the client's latest login. The id is shown in
+ * system.live, and the claims are copied. If the claims have changed, the subscriptions that may depend on them receive
+ * all their rows again. */
 void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16], struct kl_slice claims);
-/* Ends all its subscriptions. The client must not be used afterwards. */
+/* Closes the client and ends all its subscriptions. The client must not be used afterwards. */
 void kl_live_client_close(struct kl_live_client *c);
-/* The next frame, or NULL. The caller owns one reference. */
+/* Removes the next frame from the output queue and returns it, or returns NULL. The caller owns one reference. */
 struct kl_frame *kl_live_client_take(struct kl_live_client *c);
-/* Taken frames have been sent, which makes room for more. bytes: of their JSON text (kl_frame_json), whatever their
- * size on the wire was. */
+/* Reports that frames from kl_live_client_take have been sent, which frees space in the output queue. `bytes` is the
+ * size of their JSON text (kl_frame_json), regardless of their size on the wire. */
 void kl_live_client_sent(struct kl_live_client *c, size_t bytes);
-/* Queues a message of the protocol layer (auth_success, errors). */
+/* Queues a response of the protocol layer, such as auth_success or an error. The text is copied. */
 void kl_live_client_push(struct kl_live_client *c, struct kl_slice json);
-/* Queues data that the client has asked for, and whether it should: false until it has read half of its queue. */
+/* Queues a copy of a data message that the client has requested. Check kl_live_client_has_space first. */
 void kl_live_client_send(struct kl_live_client *c, struct kl_slice json);
+/* Returns true if the output queue is at most half full, so that more data may be queued. */
 bool kl_live_client_has_room(const struct kl_live_client *c);
-/* Answers `synced` with this id when the client has been sent everything that is committed now. */
+/* Sends a `synced` message with this id as soon as the client has been sent everything that is committed at the time of
+ * the call. */
 void kl_live_client_sync(struct kl_live_client *c, int64_t id);
-/* An answer was dropped, since the client asks without reading: the connection must be closed. `ready` is called
- * then. */
+/* Returns true if a message was dropped, typically because the client sends requests without reading the responses. The
+ * connection must then be closed. The `ready` callback is called when this happens. */
 bool kl_live_client_overrun(struct kl_live_client *c);
-/* The SQLSTATE that goes with the code of an error message. */
+/* Returns the SQLSTATE that corresponds to the `code` of an error message. */
 const char *kl_live_sqlstate(const char *code);
+/* Queues an error message for the given subscription id. Does not end a subscription. */
 void kl_live_client_error(
     struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message);
 
 struct kl_live_subscribe {
     struct kl_slice id, sql;
-    struct kl_slice ns; /* of unqualified names; empty: `default` */
-    bool snapshot;      /* options were given (even {}): send rows first */
-    int64_t from;       /* -1: not given */
-    int64_t last_rows;  /* -1: not given */
-    int64_t batch_size; /* -1: default */
-    bool flushes;       /* send an event when rows that it reads move to a storage */
+    struct kl_slice ns; /* namespace for unqualified names; empty means `default` */
+    bool snapshot;      /* send the initial rows; set if the request has options, even an empty object */
+    int64_t from;       /* _seq after which to resume; -1 if not specified */
+    int64_t last_rows;  /* send only this many of the newest rows initially; -1 if not specified */
+    int64_t batch_size; /* rows per batch; -1 selects the default */
+    bool flushes;       /* send an event when rows that the query reads are flushed to a storage */
     struct kl_params params;
-    struct kl_slice client_ip; /* for the audit log; empty: not known */
-    bool from_number;          /* `from` came as a number, which a double may have rounded */
+    struct kl_slice client_ip; /* address for the audit log; empty if unknown */
+    bool from_number;          /* `from` was sent as a number, so it may have been rounded to a double */
 };
-/* Answers with frames: subscription_ack or error. Replaces a subscription of the same id on this connection. */
+/* Starts a subscription, replacing any with the same id on this connection. The response is queued as a
+ * subscription_ack or error frame. */
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *s);
+/* Ends the subscription with this id, if it exists, without sending a message. */
 void kl_live_unsubscribe(struct kl_live_client *c, struct kl_slice id);
 
 struct kl_live_stats {
     uint64_t subscriptions, clients, delivered, dropped_to_catch_up, resyncs, runs;
-    uint64_t subscriptions_peak;      /* since the start */
-    uint64_t queued_bytes;            /* not sent yet */
-    uint64_t stalled_clients;         /* a subscription waits until they read */
-    struct kl_histogram_sum event_ns; /* from a commit until its events were given to the sockets */
+    uint64_t subscriptions_peak;      /* highest number of subscriptions since startup */
+    uint64_t queued_bytes;            /* output that has not been sent yet */
+    uint64_t stalled_clients;         /* clients with a subscription that is waiting for them to read */
+    struct kl_histogram_sum event_ns; /* latency from a commit until its events are handed to the sockets */
 };
+/* Sums the statistics of all event loops into *ret. Thread-safe. */
 void kl_live_stats(struct kl_live *l, struct kl_live_stats *ret);
 
 #endif

@@ -1,16 +1,16 @@
-/* Loads: how a subscription's rows travel from storage to its client.
+/* Runs loads, which transfer a subscription's rows from storage to its client.
  *
- *     query pool: read a page of messages --> loop: queue it for the client --> pool: the next page --> .. --> done
+ *     query pool: read a page of messages --> event loop: queue the page --> query pool: next page --> ... --> done
  *                                              |                              ^
- *                                              +--- wait until it has read ---+
+ *                                              +-- wait for client to read ---+
  *
- * Whoever has the load, loop or pool, owns it. Only `kept` always belongs to the loop: changes that arrive meanwhile,
- * which are sent after the last page. Past max_kept_bytes they are dropped, and the subscription reads them from
- * storage.
+ * A load belongs to one thread at a time, either the event loop or the query pool. The exception is `buffered`, which
+ * always belongs to the loop. It holds the changes that arrive during the load, which are sent after the last page. If
+ * they exceed max_buffered_bytes, they are dropped and the subscription reads them from storage.
  *
- * The load reads at the snapshot of its sync point. A snapshot keeps erased rows and moved files from being removed, so
- * a load that takes longer than max_snapshot_ms, mostly since its client reads slowly, ends early. The subscription
- * starts another one, with a new snapshot, that continues where this one stopped.
+ * A load reads from the snapshot of its sync point. Because a snapshot prevents the removal of erased rows and moved
+ * files, a load that takes longer than max_snapshot_ms is interrupted; the usual cause is a slow client. The
+ * subscription then starts another load, which continues at the same position with a new snapshot.
  *
  * load_rows.c decides what is read. */
 #include "live/load.h"
@@ -21,7 +21,7 @@
 #define ROWS_BYTES ((size_t)64 << 20)
 #define PAGE_BYTES ((size_t)256 << 10)
 
-/* ---- changes that arrive meanwhile ---- */
+/* ---- changes that arrive during a load ---- */
 
 void kl_live__load_lose(struct kl_live__load *ld) {
     if (!ld->lost) {
@@ -43,17 +43,19 @@ void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f) {
     kl_live__frames_add(&ld->kept, f, false);
 }
 
-/* ---- in the pool ---- */
+/* ---- in the query pool ---- */
 
 static void run_back(struct kl_task *t);
 
+/* Reads one page of messages in the query pool, and posts the load back to its event loop. */
 static void run_load(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
     int64_t began_ns = kl_clock_mono_ns();
     if (ld->phase == KL_LIVE__PREPARE) {
         ld->rc = kl_live__load_read(ld);
     }
-    while (ld->phase != KL_LIVE__DONE && ld->rc == KL_OK) { /* at least one step, so that an old load makes progress */
+    while (ld->phase != KL_LIVE__DONE && ld->rc == KL_OK) {
+        /* always take at least one step, so that a load makes progress even if its snapshot has expired */
         ld->rc = kl_live__load_read(ld);
         if (kl_live__load_page_full(ld)) {
             break;
@@ -73,7 +75,7 @@ static void post_to_pool(struct kl_live__load *ld) {
     kl_engine_pool_post_for(ld->live->engine, &ld->place, kl_live__query_user(ld->group->query));
 }
 
-/* ---- back on the loop ---- */
+/* ---- on the event loop ---- */
 
 static void free_slot(struct kl_live__load *ld) {
     if (ld->has_slot) {
@@ -115,7 +117,7 @@ static void sweep_later(struct kl_live__hub *h) {
     }
 }
 
-/* Ends loads whose snapshots grew old while they wait for their clients. */
+/* Interrupts the loads whose snapshots have expired while they were waiting for their clients. */
 static void run_sweep(struct kl_task *t) {
     struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, sweep.task);
     kl_live__hub_begin(h);
@@ -145,6 +147,8 @@ static void wait_for_client(struct kl_live__load *ld) {
     free_slot(ld);
 }
 
+/* Queues the page that the query pool has read. Then ends the load, waits for the client to read, or requests the next
+ * page. */
 static void run_back(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
     struct kl_live__hub *h = ld->hub;
@@ -178,10 +182,10 @@ void kl_live__load_cancel(struct kl_live__load *ld) {
     }
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
-/* Continues a load that was broken off. A full load keeps the boundary that it began with, so that its batches hold
- * nothing but rows; the subscription catches up from there. */
+/* Sets up `ld` to continue an interrupted load. A full load keeps its original _seq boundary, so that its batches
+ * contain only rows; the subscription catches up from that boundary afterwards. */
 static void continue_rest(struct kl_live__load *ld, const struct kl_live__load_rest *rest) {
     ld->continues = true;
     ld->batch_num = rest->batch_num;
@@ -190,8 +194,8 @@ static void continue_rest(struct kl_live__load *ld, const struct kl_live__load_r
     ld->upto = rest->upto > 0 ? rest->upto : ld->upto;
 }
 
-/* The columns of the result have changed, or its policies: a client with rows gets all of them again, another one the
- * schema alone. */
+/* Sets up `ld` after the result's columns or policies have changed. A client that has rows receives all of them again,
+ * and any other client receives only the schema. */
 static void announce_columns(struct kl_live__load *ld, struct kl_live__sub *s) {
     ld->resync = s->snapshot || s->rest != NULL;
     ld->new_columns = !ld->resync;
@@ -226,7 +230,7 @@ void kl_live__load_start(
     }
     ld->snap = p->snap;
     p->snap = NULL;
-    ld->snap_due_ms = INT64_MAX; /* until it begins to read */
+    ld->snap_due_ms = INT64_MAX; /* the deadline is set when reading starts */
     ld->batch_size = kl_live__sub_batch_size(s);
     ld->last_rows = o != NULL && o->from < 0 ? o->last_rows : -1;
     ld->page_bytes = KL_MIN(PAGE_BYTES, ld->live->o.max_output_bytes);

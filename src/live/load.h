@@ -1,99 +1,119 @@
-/* Loads. load.c moves one between its loop and the query pool; load_rows.c decides what it reads. */
+/* A load reads the rows or the missed changes of a subscription from storage. load.c moves a load between its event
+ * loop and the query pool, and load_rows.c decides what it reads. */
 #ifndef KL_LIVE_LOAD_H
 #define KL_LIVE_LOAD_H
 
 #include "live/internal.h"
 
 enum kl_live__load_mode {
-    KL_LIVE__LOAD_FULL,    /* acknowledgement, then every matching row in batches */
-    KL_LIVE__LOAD_RESUME,  /* the same for rows since `from`; deletions and rows outside the filter as changes */
-    KL_LIVE__LOAD_CATCH_UP /* no acknowledgement: everything since the cursor as changes, in order of _seq */
+    KL_LIVE__LOAD_FULL, /* sends the acknowledgement, then every matching row in batches */
+    /* like a full load for the rows since `from`; deleted and non-matching rows are sent as changes */
+    KL_LIVE__LOAD_RESUME,
+    KL_LIVE__LOAD_CATCH_UP /* sends everything since the cursor as changes in _seq order, without an acknowledgement */
 };
 enum kl_live__load_phase {
     KL_LIVE__PREPARE,
     KL_LIVE__ROWS,
     KL_LIVE__MIXED,
-    KL_LIVE__LEFT_CHANGED, /* this and the next two: load_sets.c */
+    KL_LIVE__LEFT_CHANGED, /* this phase and the next two are implemented in load_sets.c */
     KL_LIVE__LEFT,
     KL_LIVE__ENTERED,
     KL_LIVE__CHANGES,
     KL_LIVE__DONE
 };
-/* The rows on the query's access path (reader.c). */
+/* The cached _seq values of the rows that the query's index access path selects (reader.c). */
 struct kl_live__found {
     bool is_known;
-    const struct kl_sets *sets; /* with which they were found */
+    const struct kl_sets *sets; /* policy sets with which the rows were looked up */
     enum kl_rc rc;
     int64_t *seqs;
     size_t n;
 };
 struct kl_live__load {
     union {
-        struct kl_task task;  /* to the loop */
-        struct kl_turn place; /* to the pool: begins with the same task */
+        struct kl_task task;  /* posted to the event loop */
+        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
     };
     struct kl_live *live;
     struct kl_live__hub *hub;
-    struct kl_live__sub *sub;     /* the pool reads only what is constant: id, options */
-    struct kl_live__group *group; /* held */
+    struct kl_live__sub *sub;     /* the query pool reads only the constant fields, such as the id and the options */
+    struct kl_live__group *group; /* the load has a hold on this group */
     struct kl_snapshot *snap;
     _Atomic bool cancelled;
-    void (*done)(struct kl_live__load *ld); /* on the loop, once; frees the load and releases the subscription */
-    /* whoever has it, loop or pool */
+    /* called once on the event loop; must free the load and release the subscription */
+    void (*done)(struct kl_live__load *ld);
+    /* The following fields belong to the thread that currently has the load: the event loop or the query pool. */
     enum kl_live__load_mode mode;
     enum kl_live__load_phase phase;
-    int64_t from, upto;            /* the client knows everything up to `from`; boundary of the snapshot */
-    int64_t maybe_from;            /* the client may know everything up to here: above `from` if that was rounded */
-    int64_t snap_due_ms;           /* when the snapshot is too old */
-    int64_t cursor;                /* _seq after which the phase continues */
-    int64_t batch_size, last_rows; /* last_rows -1: all */
+    int64_t from, upto; /* the client has everything up to `from`; `upto` is the _seq boundary of the snapshot */
+    /* highest _seq that the client may have seen; greater than `from` if that value may have been rounded */
+    int64_t maybe_from;
+    int64_t snap_due_ms;           /* monotonic time at which the snapshot expires */
+    int64_t cursor;                /* _seq after which the current phase continues */
+    int64_t batch_size, last_rows; /* last_rows is -1 if the client wants all rows */
     uint32_t batch_num;
-    bool new_columns; /* a catch-up begins with an acknowledgement that tells of them */
+    bool new_columns; /* the catch-up starts with an acknowledgement that announces changed columns */
     bool resync;
-    bool continues; /* a load that was broken off, with a new snapshot */
-    bool acked;     /* the acknowledgement is out, or none is due */
+    bool continues; /* this load continues an interrupted one, with a new snapshot */
+    bool acked;     /* the acknowledgement has been produced, or none is needed */
     int64_t first_due_ms;
-    struct kl_sets *sets, *old_sets; /* at the snapshot; at `from`, NULL when not known. Counted; equal ones are one */
-    int64_t rows_moved, sets_moved;  /* as in its sync point */
+    /* Counted references to the policy sets at the snapshot, and at `from` (NULL if unknown). Equal sets are the same
+     * pointer. */
+    struct kl_sets *sets, *old_sets;
+    int64_t rows_moved, sets_moved; /* copied from the sync point; see struct kl_live__sync_point */
     struct kl_live__found found;
-    struct kl_live__frames page; /* read and not queued for the client yet */
+    struct kl_live__frames page; /* messages that have been read but not yet queued for the client */
     size_t page_bytes;
-    uint64_t n_rows, run_us; /* of the steps that the loop has not counted yet */
+    uint64_t n_rows, run_us; /* statistics that the event loop has not yet added to the subscription */
     enum kl_rc rc;
     struct kl_err err;
-    /* pool */
+    /* The following fields are used in the query pool. */
     struct kl_arena arena;
-    struct kl_buf rows, text, event; /* of the batch; of the message; of the change in it */
-    struct kl_live__frames pending;  /* MIXED: changes that wait for the batch before them */
-    /* loop */
-    struct kl_live__frames kept;       /* changes that arrived meanwhile */
-    bool lost;                         /* some were not kept */
-    bool waits;                        /* for its client: stands in hub->waiting_loads */
-    bool has_slot;                     /* among the loads of its loop */
-    struct kl_live__load *prev, *next; /* in hub->waiting_loads */
+    /* buffers for the rows of the current batch, the current message, and the event in that message */
+    struct kl_buf rows, text, event;
+    struct kl_live__frames pending; /* in phase MIXED, the changes that must wait for the batch that precedes them */
+    /* The following fields belong to the event loop. */
+    struct kl_live__frames kept; /* changes that have arrived during the load */
+    bool lost;                   /* changes were dropped, so the subscription must catch up after the load */
+    bool waits;                  /* the load is waiting for its client to read, and is listed in hub->waiting_loads */
+    bool has_slot;               /* the load occupies one of its event loop's load slots */
+    struct kl_live__load *prev, *next; /* links in hub->waiting_loads */
 };
-/* Reads for p->sub from the snapshot of p, in the query pool. The subscription's slot goes to the load. */
+/* Starts a load for p->sub in the query pool. The load takes over the snapshot of `p` and the subscription's load
+ * slot. */
 void kl_live__load_start(
     struct kl_live__sync_point *p, enum kl_live__load_mode mode, int64_t from, void (*done)(struct kl_live__load *ld));
-void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f); /* a change that arrives meanwhile */
-void kl_live__load_lose(struct kl_live__load *ld);                     /* changes can not be kept: storage has them */
-void kl_live__load_continue(struct kl_live__load *ld);                 /* if it waits for its client */
-void kl_live__load_cancel(struct kl_live__load *ld);                   /* its subscription has ended */
+/* Buffers a change that arrives during the load, or drops all buffered changes if they exceed the limit. The caller
+ * keeps its reference to `f`. */
+void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f);
+/* Drops the buffered changes and stops buffering. The subscription reads them from storage after the load. */
+void kl_live__load_lose(struct kl_live__load *ld);
+void kl_live__load_continue(struct kl_live__load *ld); /* Resumes the load if it is waiting for its client. */
+/* Cancels a load whose subscription has ended. The `done` callback still runs. */
+void kl_live__load_cancel(struct kl_live__load *ld);
+/* Frees the load, and releases its snapshot and its hold on the group. */
 void kl_live__load_free(struct kl_live__load *ld);
-/* One step, in the pool: until a page is full, the snapshot is old, or the phase is over. */
+/* Performs one step of the load in the query pool. The step ends when the page is full, the snapshot has expired or the
+ * phase is complete. */
 enum kl_rc kl_live__load_read(struct kl_live__load *ld);
+/* Returns true if the load is in one of the phases that send the effects of changed policy sets. */
 static inline bool kl_live__load_tells_sets(const struct kl_live__load *ld) {
     return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
 }
-/* Returns true if the sets of the policies are known to have changed since `from`. */
+/* Returns true if the policy sets are known to have changed since `from`. */
 static inline bool kl_live__load_sets_differ(const struct kl_live__load *ld) {
     return ld->old_sets != NULL && ld->old_sets != ld->sets;
 }
-/* Sets *ret to whether the policies showed the row at `from`, given that they show it now. In the pool. */
+/* Sets *ret to whether the policies made the row visible at `from`, given that it is visible now. Runs in the query
+ * pool. */
 enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret);
+/* Returns true if the load's snapshot has expired. */
 static inline bool kl_live__load_is_old(const struct kl_live__load *ld) {
     return kl_clock_mono_ms() >= ld->snap_due_ms;
 }
+
+/* Returns true if the current step should end, because the page is full, the snapshot has expired or the load was
+ * canceled. */
 static inline bool kl_live__load_page_full(const struct kl_live__load *ld) {
     return ld->page.bytes >= ld->page_bytes || kl_live__load_is_old(ld) ||
            atomic_load_explicit(&ld->cancelled, memory_order_relaxed);

@@ -1,33 +1,35 @@
-/* What a load reads, phase by phase, in the query pool.
+/* The phases of a load, which run in the query pool.
  *
- *     PREPARE --> ROWS     full load: acknowledgement, then every matching row in batches
- *             --> MIXED    resume: rows since `from` in batches, and what else the client must learn as changes
- *             --> CHANGES  catch-up: everything since the cursor as changes; load_sets.c may come before it
+ *     PREPARE --> ROWS     full load: the acknowledgement, then every matching row in batches
+ *             --> MIXED    resume: the rows since `from` in batches, and all other differences as changes
+ *             --> CHANGES  catch-up: everything since the cursor as changes; the phases of load_sets.c may precede it
  *                     --> DONE
  *
- * Order. A client resumes from the highest _seq that it has seen, and it may break off anywhere. So whatever has a
- * lower _seq than a message is sent before that message. In a resume, changes wait until the batch with the rows before
- * them is out, and go out before the next row does. Mostly all changes are newer than every row and follow the last
- * batch.
+ * Order. A client resumes from the highest _seq that it has seen, and its connection may break at any point. Messages
+ * must therefore be sent in _seq order. In a resume, a change is held back until the batch with the preceding rows has
+ * been sent, and is sent before the next row. Usually all changes are newer than every row and follow the last batch.
  *
- * What a client can know. At `from` it knows versions with _seq <= from. When the newest version of a row is later:
+ * State of the client. At `from`, the client knows the versions with _seq <= from. If the newest version of a row is
+ * later:
  *
- *   - If origin_seq > from, the row is new to the client. If its key was used before, the tombstone of the earlier row
- *     has a lower _seq and comes first.
- *   - If the query's rows do not hold the whole primary key, the client finds the row by the version that it has. That
- *     is prev_seq, if prev_seq <= from. With more versions in between it is not known, so the client gets all rows.
+ * - If origin_seq > from, the row is new to the client. If its key was used before, the tombstone of the earlier row
+ *   has a lower _seq and is sent first.
+ * - If the result does not contain the whole primary key, the client finds the row by the _seq of the version that it
+ *   has. That is prev_seq if prev_seq <= from. If there were more versions in between, the client's version is unknown,
+ *   so it receives all rows.
  *
- * Resync. The client gets an acknowledgement with "resync": true and all rows when its changes cannot be told:
- * tombstones that old are gone, the table was altered while it was away, the case above, or a STREAM table, which keeps
- * no trace of expired rows. Policies have reasons of their own: load_sets.c.
+ * Resync. If the changes cannot be determined, the client receives an acknowledgement with "resync": true and all rows.
+ * This happens if the necessary tombstones have been purged, if the table was altered while the client was away, in the
+ * case above, and for STREAM tables, which keep no record of expired rows. load_sets.c adds further reasons for tables
+ * with policies.
  *
- * A STREAM partition has no snapshot. Its rows up to the boundary _seq are read, and a row that expires meanwhile is
- * told of by its deletion. */
+ * A STREAM partition has no snapshot. Its rows are read up to the boundary _seq, and a row that expires meanwhile is
+ * reported as a deletion. */
 #include "live/reader.h"
 
 #define BATCH_ROWS_MAX 100000
-#define PENDING_MAX 256    /* changes that wait for the batch before them */
-#define FIRST_BATCH_MS 500 /* then the first batch goes out with what there is */
+#define PENDING_MAX 256    /* maximum number of changes that are held back until the preceding batch is sent */
+#define FIRST_BATCH_MS 500 /* after this time, the first batch is sent even if it is not full */
 
 static struct kl_live__read rows_after_cursor(const struct kl_live__load *ld, bool tombstones) {
     return (struct kl_live__read){.after = ld->cursor, .upto = ld->upto, .tombstones = tombstones, .sets = ld->sets};
@@ -49,8 +51,9 @@ static enum kl_rc add_ack(struct kl_live__load *ld, bool has_more, int64_t last_
     return kl_live__load_add_message(ld, &ld->page, true);
 }
 
-/* The acknowledgement says what the first batch says, and goes out before it. Only its last_seq_id differs when rows
- * follow: a client may resume from that, and knows no more yet than it did before. */
+/* Adds the collected rows to the page as a batch, preceded by the acknowledgement if that is still due. The
+ * acknowledgement has the same status as the first batch. If the batch has rows, the acknowledgement's last_seq_id
+ * stays at `from`, because a client may resume from it before it has received those rows. */
 static enum kl_rc add_batch(struct kl_live__load *ld, bool has_more, int64_t last_seq) {
     if (!ld->acked) {
         KL_TRY(add_ack(ld, has_more, ld->rows.len > 0 ? ld->from : last_seq));
@@ -63,26 +66,28 @@ static enum kl_rc add_batch(struct kl_live__load *ld, bool has_more, int64_t las
     return KL_OK;
 }
 
-/* n: rows that the batch has already. */
+/* Appends a row to the current batch, which already contains `n` rows. */
 static void add_row(struct kl_live__load *ld, const struct kl_live__row *row, size_t n) {
     kl_buf_puts(&ld->rows, n > 0 ? "," : "");
     kl_live__encode_row(&ld->rows, ld->group->query->plan, row);
     ld->n_rows++;
 }
 
-/* The batch goes out now, although it is not full: a client does not wait for its acknowledgement until rows that are
- * hard to find are found, nor is a snapshot kept for them. At least one row after `began` has been read. */
+/* Returns true if the batch should be sent although it is not full. If matching rows are sparse, this keeps the
+ * acknowledgement from being delayed and the snapshot from being held too long. Returns false until at least one row
+ * after `began` has been read. */
 static bool is_due(const struct kl_live__load *ld, int64_t began) {
     return ld->cursor > began && kl_clock_mono_ms() >= (ld->acked ? ld->snap_due_ms : ld->first_due_ms);
 }
 
 /* ---- PREPARE ---- */
 
-/* Whether there is a row of which the newest version does not tell which one the client has. */
+/* Sets *ret to true if a row that the client may have has changed more than once since `from`, so that the _seq of the
+ * client's version is unknown. */
 static enum kl_rc has_open_chain(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     struct kl_live__read read = rows_after_cursor(ld, true);
-    read.sees_all = kl_live__load_sets_differ(ld); /* either of them may show the row */
+    read.sees_all = kl_live__load_sets_differ(ld); /* either the old or the new policy sets may make the row visible */
     *ret = false;
     enum kl_rc rc = kl_live__reader_open(ld, &r, read);
     while (rc == KL_OK && !*ret) {
@@ -93,12 +98,14 @@ static enum kl_rc has_open_chain(struct kl_live__load *ld, bool *ret) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Sets *ret to true if the changes since `from` cannot be determined, so that the client must receive all rows
+ * again. */
 static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     struct kl_table *t = ld->group->query->plan->table;
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
-    /* A cursor above the boundary comes from another history of this data, such as a backup. The claims with which a
-     * client got its rows on an earlier connection are not known. */
+    /* A cursor above the boundary comes from a different history of the data, for example from before a restore. A
+     * resume also cannot know the claims under which the client received its rows on an earlier connection. */
     if (t->type == KL_TABLE_STREAM || ld->from > ld->upto ||
         (ld->mode == KL_LIVE__LOAD_RESUME && ld->group->query->plan->uses & KL_USES_CLAIMS) ||
         (ld->mode == KL_LIVE__LOAD_RESUME && kl_live__altered_since(t, ld->from)) ||
@@ -110,6 +117,8 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     return *ret || ld->group->query->plan->live->keyed ? KL_OK : has_open_chain(ld, ret);
 }
 
+/* Runs the PREPARE phase: decides whether a resync is needed, sets the starting position and the deadlines, and selects
+ * the next phase. */
 static enum kl_rc prepare_load(struct kl_live__load *ld) {
     ld->cursor = ld->from;
     if (!ld->resync && ld->mode != KL_LIVE__LOAD_FULL) {
@@ -127,7 +136,8 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     if (catch_up && ld->new_columns) {
         KL_TRY(add_ack(ld, false, ld->from));
     }
-    ld->acked = catch_up || (ld->continues && !ld->resync); /* else the first batch brings it */
+    /* otherwise the acknowledgement is sent with the first batch */
+    ld->acked = catch_up || (ld->continues && !ld->resync);
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
     ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->o.max_snapshot_ms : INT64_MAX;
     ld->phase = catch_up ? KL_LIVE__CHANGES : ld->mode == KL_LIVE__LOAD_RESUME ? KL_LIVE__MIXED : KL_LIVE__ROWS;
@@ -139,6 +149,7 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
 
 /* ---- ROWS ---- */
 
+/* Performs one step of a full load: adds matching rows in batches until the page is full or the scan ends. */
 static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r) {
     int64_t most = KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0, last = ld->cursor, began = last;
     kl_buf_clear(&ld->rows);
@@ -155,7 +166,7 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
             KL_TRY(n > 0 || !ld->acked ? add_batch(ld, true, last) : KL_OK);
             n = 0;
             if (kl_live__load_page_full(ld)) {
-                return KL_OK; /* the next step begins after the cursor and reads this row again */
+                return KL_OK; /* the next step starts after the cursor, so it reads this row again */
             }
         }
         if (match) {
@@ -171,13 +182,14 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
 
 /* ---- CHANGES ---- */
 
-/* Of a row that was deleted while nobody listened, and that compaction has dropped since, only the key is left. Whom
- * policies bind is never told more: a cursor can be made up, to read what others have deleted. */
+/* Returns whether a deletion is sent with the whole row or only with its key. Only the key remains if the row was
+ * deleted while there were no listeners and compaction has since dropped it. A user who is subject to policies always
+ * gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
 static enum kl_live__change deletion(const struct kl_live__load *ld, const struct kl_live__reader *r) {
     return r->origin > 0 && ld->group->query->plan->guard == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
 
-/* What a version means to a client that resumes, unless it comes as a row of a batch. */
+/* Returns the kind of change to send in a resume for a row version that is not sent in a batch. */
 static enum kl_live__change resumed_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match) {
     if (r->origin > ld->maybe_from) {
@@ -186,7 +198,8 @@ static enum kl_live__change resumed_change(
     return r->row.deleted ? deletion(ld, r) : match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
 }
 
-/* known: the client may have an earlier version of the row. */
+/* Returns the kind of change to send in a catch-up. `known` is true if the client may have an earlier version of the
+ * row. */
 static enum kl_live__change caught_up_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match, bool known) {
     if (r->row.deleted) {
@@ -195,6 +208,8 @@ static enum kl_live__change caught_up_change(
     return match ? (known ? KL_LIVE__UPDATE : KL_LIVE__INSERT) : known ? KL_LIVE__DELETE_KEY : KL_LIVE__NOTHING;
 }
 
+/* Performs one step of a catch-up: adds a change message for each relevant row version until the page is full or the
+ * scan ends. */
 static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader *r) {
     for (;;) {
         bool match = false;
@@ -221,12 +236,14 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
 
 /* ---- MIXED ---- */
 
-/* The row replaces one that the client may have, in a query without the whole key: it has to come as an update. */
+/* Returns true if the current row must be sent as an update, because the client may have an earlier version and the
+ * result lacks the whole primary key. */
 static bool replaces_known(const struct kl_live__load *ld, const struct kl_live__reader *r) {
     return !ld->group->query->plan->live->keyed && r->origin <= ld->maybe_from;
 }
 
-/* Adds what has been read so far: the batch, if it has rows, then the changes that are newer. */
+/* Adds the messages collected so far to the page: first the batch, if it has rows or the acknowledgement is due, and
+ * then the newer changes. */
 static enum kl_rc add_mixed(struct kl_live__load *ld, size_t n_rows, int64_t last_row) {
     if (n_rows > 0 || !ld->acked) {
         KL_TRY(add_batch(ld, true, last_row));
@@ -238,12 +255,15 @@ static enum kl_rc add_mixed(struct kl_live__load *ld, size_t n_rows, int64_t las
     return KL_OK;
 }
 
+/* Completes a resume by adding the last batch and the changes that follow it. */
 static enum kl_rc finish_mixed(struct kl_live__load *ld, int64_t last_row) {
     KL_TRY(add_batch(ld, false, ld->pending.n == 0 ? ld->upto : last_row));
     ld->phase = KL_LIVE__DONE;
     return add_mixed(ld, 0, 0);
 }
 
+/* Performs one step of a resume: adds matching rows in batches and other differences as changes, in _seq order, until
+ * the page is full or the scan ends. */
 static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r) {
     size_t most = (size_t)KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0;
     int64_t last_row = ld->cursor, began = last_row;
@@ -265,7 +285,7 @@ static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r
             KL_TRY(add_mixed(ld, n, last_row));
             n = 0;
             if (kl_live__load_page_full(ld)) {
-                return KL_OK; /* the next step begins after the cursor and reads this row again */
+                return KL_OK; /* the next step starts after the cursor, so it reads this row again */
             }
         }
         if (row) {

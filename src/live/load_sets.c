@@ -1,13 +1,14 @@
-/* What policies add to a load. In the query pool.
+/* The parts of a load that deal with policies. Everything here runs in the query pool.
  *
- * A catch-up whose sets differ from those that the client's rows were told under first tells the difference:
+ * If the policy sets have changed since the client received its rows, a catch-up first sends the difference in three
+ * phases:
  *
- *     LEFT_CHANGED   rows that changed since `from`, and that the old sets showed and the new ones hide: their keys
- *     LEFT           the others that they hide: deletions
- *     ENTERED        rows up to `from` that the new sets show and the old ones hid: insertions
+ *     LEFT_CHANGED   rows that changed since `from` and have become hidden: deletions with only the key
+ *     LEFT           all other rows that have become hidden: deletions
+ *     ENTERED        rows up to `from` that have become visible: insertions
  *
- * None of these events has a _seq above `from`. So a client that breaks off among them resumes from before the change
- * of its memberships. A resume does not know the old sets: if they may have changed, the client gets all rows. */
+ * None of these events has a _seq above `from`, so a client that disconnects during them resumes from before the change
+ * to its memberships. A resume does not know the old sets, so the client receives all rows if they may have changed. */
 #include "live/reader.h"
 
 static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
@@ -15,7 +16,7 @@ static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const
     return kl_live__guard_test(ld->group->query, sets, vals, &until, &ld->arena, ret, &ld->err);
 }
 
-/* ---- can changes be told? ---- */
+/* ---- deciding whether a resync is needed ---- */
 
 /* Sets *ret if a row has changed since `from` and the client may have an earlier version whose visibility is unknown.
  * That is the case if the policy's columns may have changed, and either the row is hidden now or the sets differ. */
@@ -36,7 +37,7 @@ static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Whether a row of the subquery's table since `from` may have entered or left the set. */
+/* Sets *ret to true if a change to the subquery's table since `from` may have added a row to its set or removed one. */
 static enum kl_rc find_set_change(
     struct kl_live__load *ld, const struct kl_subquery *q, struct kl_source *source, bool *ret) {
     struct kl_val *slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, q->n_slots + 2);
@@ -52,7 +53,8 @@ static enum kl_rc find_set_change(
         }
         if (origin == 0 || (had_version && ld->sets_moved > ld->from)) {
             *ret = true;
-        } else if (deleted || !had_version || origin > ld->from) { /* else it was updated in other columns */
+        } else if (deleted || !had_version || origin > ld->from) {
+            /* otherwise the update affected only columns that the subquery does not read */
             const struct kl_live__row row = {.vals = vals};
             *ret = kl_live__subquery_test(ld->group->query, q, ld->sets, &row, &ld->arena, ret) != KL_OK || *ret;
         }
@@ -60,6 +62,8 @@ static enum kl_rc find_set_change(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Sets *ret to true if the set of subquery `q` may have changed since `from`, or if that can no longer be
+ * determined. */
 static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subquery *q, bool *ret) {
     struct kl_source *source;
     kl_arena_reset(&ld->arena);
@@ -97,15 +101,16 @@ enum kl_rc kl_live__policies_need_resync(struct kl_live__load *ld, bool *ret) {
     return *ret ? KL_OK : has_vanished_row(ld, ret);
 }
 
-/* ---- rows that come and go ---- */
+/* ---- rows that become visible or hidden ---- */
 
 enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret) {
     *ret = true;
     return kl_live__load_sets_differ(ld) ? is_shown(ld, ld->old_sets, row->vals, ret) : KL_OK;
 }
 
-/* False when the filter names the only column that the policies read, and none of its values has changed sides: a
- * subscription to one room reads nothing when its user joins another. */
+/* Sets *ret to whether the changed policy sets can affect the result. They cannot if the filter restricts the only
+ * column that the policies read to a list of values, and the visibility of each value is unchanged. For example, a
+ * subscription to one chat room reads nothing when its user joins another. */
 static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
     const struct kl_plan *plan = ld->group->query->plan;
     struct kl_range_values range;
@@ -123,7 +128,8 @@ static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
     return KL_OK;
 }
 
-/* The row at hand is one that the sets of its reader show. */
+/* Adds an insert or a delete for the current row if its visibility has changed. The row is known to be visible under
+ * the policy sets that the reader uses. */
 static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reader *r) {
     struct kl_live__row row = r->row;
     bool entered = ld->phase == KL_LIVE__ENTERED, by_both, match = true;
@@ -135,13 +141,14 @@ static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reade
     if (entered) {
         return kl_live__load_add_change(ld, &ld->page, &row, KL_LIVE__INSERT);
     }
-    row.prev_seq = row.seq <= ld->from ? row.seq : row.prev_seq; /* the version that the client has */
+    row.prev_seq = row.seq <= ld->from ? row.seq : row.prev_seq; /* identifies the version that the client has */
     row.seq = ld->from;
     return kl_live__load_add_change(
         ld, &ld->page, &row, ld->phase == KL_LIVE__LEFT ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY);
 }
 
-/* A subscription that asked for no rows, or for the last ones, gets no more of a room that opens to it. */
+/* Advances to the next phase. Newly visible rows follow the subscription's options: none are sent if it requested no
+ * initial rows, and only the newest if it specified last_rows. */
 static enum kl_rc next_phase(struct kl_live__load *ld) {
     bool differs = true;
     KL_TRY(ld->phase == KL_LIVE__LEFT_CHANGED ? may_differ(ld, &differs) : KL_OK);

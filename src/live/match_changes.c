@@ -1,33 +1,36 @@
-/* Matches committed changes against the groups that listen. On the writer, after the commit.
+/* Matches committed changes against the registered groups. Runs on the writer thread after the commit.
  *
- * The registry names the groups whose filters can match the old or the new version of a changed row. Each filter is
+ * The registry finds the groups whose filters may match the old or the new version of a changed row. Each filter is
  * tested on both versions:
  *
- *     old      new      what subscribers get
+ *     old      new      event
  *     -        matches  insert
  *     matches  matches  update
  *     matches  -        delete
  *
- * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds.
+ * The event is encoded once for each plan and kind. The event loop adds the subscription id.
  *
- * The filters and messages of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that
- * the user's subscriptions fall behind, and catch up in the query pool, where users take turns.
+ * A leaky bucket limits the filtering and encoding for one user to a fifth of the writer thread's time, with bursts of
+ * 25 ms. Beyond that, the user's subscriptions fall behind and catch up in the query pool, which schedules users
+ * fairly.
  *
- * The changes of one commit to one partition have a budget of steps, too. Past it all subscriptions of the partition
- * read the rest of the commit from storage, so that a large commit does not hold up the writer. */
+ * The changes of one commit to one partition also have a step budget. Once it is spent, all subscriptions of the
+ * partition read the rest of the commit from storage, so that a large commit does not block the writer thread. */
 #include "live/registry.h"
 
 #define LONG_EVENT_BYTES 16384
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
-#define TEST_NS_MAX 1000000 /* charged for one row: more is a thread that did not run */
-#define ALL_LOST INT64_MIN  /* the steps of a partition whose listeners need nothing more of this commit */
+#define TEST_NS_MAX 1000000 /* maximum time charged for one row; a longer time means that the thread was descheduled */
+/* value of a partition's `steps` once all its listeners have stopped receiving this commit */
+#define ALL_LOST INT64_MIN
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
 /* ---- encoding, once for each plan and kind ---- */
 
-/* Encodes a message, or returns NULL if it is too large. A long one costs the group's user a nanosecond per byte. */
+/* Encodes an event, or returns NULL if it is too large. For a long event, the group's user is charged one nanosecond
+ * per byte. */
 static struct kl_frame *encode_event(
     struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
     const struct kl_plan *p = g->query->plan;
@@ -47,7 +50,8 @@ static struct kl_frame *encode_event(
     return kl_live__frame_of(&r->text);
 }
 
-/* Borrowed from r->encoded; NULL: the message is too large. */
+/* Returns the event for the group's plan, encoding it unless it is cached. The frame is borrowed from r->encoded.
+ * Returns NULL if the event is too large. */
 static struct kl_frame *find_event(
     struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
     const struct kl_plan *p = g->query->plan;
@@ -65,6 +69,7 @@ static struct kl_frame *find_event(
     return event;
 }
 
+/* Releases the events that were cached for the current change. */
 static void forget_events(struct kl_live__registry *r) {
     for (size_t i = 0; i < r->n_encoded; i++) {
         kl_frame_unref(r->encoded[i].event);
@@ -75,7 +80,8 @@ static void forget_events(struct kl_live__registry *r) {
 
 /* ---- matching ---- */
 
-/* KL_E_DECLINED: its policies take too long for the writer. */
+/* Sets *ret to whether a row version exists and passes both the policy filter and the query's filter. Returns
+ * KL_E_DECLINED if the policies take too long for the writer thread. */
 static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__row *row,
     bool *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
@@ -106,10 +112,12 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     return rc;
 }
 
+/* Tests both versions of a changed row against one group, and adds the resulting event to the change batch. Ends the
+ * group if the test or the encoding fails. */
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
     bool was = false, is = false;
-    if (g->subquery > 0 || g->lost) { /* a watcher; or it goes on from storage */
+    if (g->subquery > 0 || g->lost) { /* skip watchers, and groups that are catching up from storage */
         return;
     }
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
@@ -119,7 +127,8 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     }
     kl_err_clear(&err);
     enum kl_rc rc = test_versions(r, g, v, &was, &is, &err);
-    if (rc == KL_E_DECLINED) { /* the row may be a stranger's, and must not end the subscription: a load decides */
+    if (rc == KL_E_DECLINED) {
+        /* The row may be hidden from this user, so it must not end the subscription. A load tests the row instead. */
         kl_live__batch_lose(r, g, v->change->seq);
         return;
     }
@@ -148,6 +157,8 @@ static void lose_groups(struct kl_live__registry *r, const struct kl_live__parti
     }
 }
 
+/* Matches one change against the watches and groups of its partition. If the commit's step budget is spent, or the
+ * change stands for many rows, makes all groups catch up from storage instead. */
 static void match_change(struct kl_live__registry *r, const struct kl_change *c) {
     struct kl_slice owner = kl_table_is_shared(c->table) ? KL_SLICE_NONE : c->user;
     struct kl_live__partition *p = kl_live__registry_partition(r, c->table->id, owner);
@@ -155,7 +166,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     if (p == NULL) {
         return;
     }
-    KL_ASSERT(c->seq > p->last_seq); /* cursors depend on it */
+    KL_ASSERT(c->seq > p->last_seq); /* cursors rely on changes arriving in _seq order */
     p->last_seq = c->seq;
     if (p->matched_no != r->commit_no) {
         p->matched_no = r->commit_no;
@@ -178,7 +189,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     }
     kl_live__registry_find_versions(r, p, &v);
     p->steps -= kl_live__change_steps(c, ++p->n_changes, r->n_matches);
-    for (size_t i = 0; i < r->n_matches; i++) { /* may end the last group of the partition, which frees p */
+    for (size_t i = 0; i < r->n_matches; i++) { /* match_group may end the partition's last group, which frees p */
         match_group(r, &v, r->matches[i]);
     }
     forget_events(r);

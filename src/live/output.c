@@ -1,20 +1,22 @@
-/* A connection's output: one bounded queue of frames, in the order of events. All on the connection's loop.
+/* A connection's output queue, which is a bounded queue of frames in event order. Everything here runs on the
+ * connection's event loop.
  *
- * `bytes` counts JSON text that is queued, or taken by the connection and not sent yet. A subscription whose next
- * change would exceed the bound falls behind, and a load waits. Both continue when the client has read the queue down
- * to half of the bound.
+ * `bytes` counts the JSON text that is queued, or taken by the connection but not sent yet. If the next change would
+ * exceed the limit, the subscription falls behind; a load waits instead. Both continue when the client has drained the
+ * queue to half of the limit.
  *
- * A queued frame is never withdrawn. So the client sees the order of events, and a subscription that falls behind knows
- * exactly up to which change its client will have read.
+ * A queued frame is never withdrawn. The client therefore sees events in order, and a subscription that falls behind
+ * knows exactly which changes its client will receive.
  *
- * Answers to requests may exceed the bound. A client that asks without reading is cut off at a limit. */
+ * Responses to requests may exceed the limit. A client that sends requests without reading is disconnected at a higher
+ * limit. */
 #include "live/internal.h"
 
 #include <stdlib.h>
 
-#define OVERRUN_FACTOR 4 /* of the bound */
+#define OVERRUN_FACTOR 4 /* unsent responses may reach this multiple of max_output_bytes */
 #define OVERRUN_MIN ((size_t)1 << 20)
-#define SPARE_MAX 4096 /* queue entries that a loop keeps for reuse */
+#define SPARE_MAX 4096 /* maximum number of queue entries that an event loop keeps for reuse */
 
 static void free_entry(struct kl_live__hub *h, struct kl_live__queued *q) {
     if (h->n_spare < SPARE_MAX) {

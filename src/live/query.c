@@ -1,20 +1,20 @@
-/* Queries: a plan, which queries that differ only in literals share, and the values of this one.
+/* A query consists of a plan and its parameter values. Queries that differ only in their literals share the plan.
  *
- * The loop of the subscription binds a query. It is constant from then on, so the writer and the query pool read it
- * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the
- * result depends on them. */
+ * A query is bound on the subscription's event loop and is immutable afterwards, so the writer thread and the query
+ * pool read it without a lock. A single allocation holds the values, their string data, and the user name and claims if
+ * the result depends on them. */
 #include "live/registry.h"
 #include "sql/plan/plan_cache.h"
 
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define RANGE_VALUES_MAX 4096     /* the most values of a set under which the writer indexes a group */
-#define INDEX_BYTES ((size_t)128) /* for the entry of one value in the writer's index */
+#define RANGE_VALUES_MAX 4096     /* maximum number of values under which the writer thread indexes a group */
+#define INDEX_BYTES ((size_t)128) /* estimated size of one value's entry in the writer thread's index */
 #define SMALL_BYTES ((size_t)32 << 10)
-#define FILTER_STEPS 200000 /* the budget for filtering one row */
+#define FILTER_STEPS 200000 /* step budget for filtering one row */
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static size_t align_bytes(size_t n) { return (n + 7) & ~(size_t)7; }
 
@@ -22,7 +22,8 @@ static bool uses_session(const struct kl_plan *p) {
     return p->live != NULL ? p->live->uses_session : p->uses & KL_USES_SESSION;
 }
 
-/* Whether the result depends on who asks: a partition with an owner, or CURRENT_USER() in the query. */
+/* Returns true if the result depends on the user, because the query reads a per-user partition or calls a session
+ * function such as CURRENT_USER(). */
 static bool needs_user(const struct kl_plan *p) {
     if (p->live != NULL) {
         return !kl_table_is_shared(p->table) || p->live->uses_session;
@@ -35,6 +36,8 @@ static bool needs_user(const struct kl_plan *p) {
     return needs;
 }
 
+/* Creates a query in a single allocation, with a reference to the plan and copies of the values and of the session
+ * fields that it needs. */
 static struct kl_live__query *make_query(const struct kl_bound *b, const struct kl_session *session) {
     struct kl_slice user = needs_user(b->plan) ? session->user : KL_SLICE_NONE;
     struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
@@ -130,7 +133,7 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
     return rc;
 }
 
-/* ---- what it is ---- */
+/* ---- properties ---- */
 
 size_t kl_live__query_bytes(const struct kl_live__query *q) {
     size_t bytes = kl_plan_bytes(q->plan) + (size_t)(behind_values(q) - (const char *)q) + q->n_vals * INDEX_BYTES;
@@ -183,11 +186,12 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
     return true;
 }
 
-/* ---- evaluating ---- */
+/* ---- evaluation ---- */
 
 struct kl_session kl_live__session_of(
     struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims) {
-    static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER}; /* any agent, here */
+    /* a read-only agent that represents any agent in a live query */
+    static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER};
     return (struct kl_session){.user = user,
         .role = role,
         .actor = user,
@@ -245,7 +249,7 @@ void kl_live__query_range(const struct kl_live__query *q, const struct kl_subque
     ret->hi = v.hi.null ? UINT64_MAX : kl_value_order(&v.hi);
 }
 
-/* A condition over these slots of the row. */
+/* Evaluates a condition on a row. `cols` gives the column for each of the condition's `n` slots. */
 static enum kl_rc test_slots(const struct kl_expr *condition, const int16_t *cols, size_t n,
     const struct kl_live__row *row, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     struct kl_val few[16], *slots = n <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, n);

@@ -1,7 +1,8 @@
-/* Reads rows for a load, in the order of _seq. See reader.h.
+/* Reads the rows for a load in _seq order. See reader.h.
  *
- * A SHARED table holds the rows of everybody, and a subscription wants few of them. Where its filter or its policies
- * name a range of an index, the _seq of the rows there are collected once a load, and only those rows are read. */
+ * A SHARED table contains the rows of all users, and a subscription usually needs only a few of them. If the filter or
+ * the policies select a range of an index, the _seq values in that range are collected once per load, and only those
+ * rows are read. */
 #include "live/reader.h"
 
 static void add_column(struct kl_live__reader *r, bool *added, int col) {
@@ -11,6 +12,8 @@ static void add_column(struct kl_live__reader *r, bool *added, int col) {
     }
 }
 
+/* Initializes the reader with the columns to decode: the system columns, the primary key, and those used by the filter,
+ * the select list and the policies. */
 static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) {
     const struct kl_plan *plan = ld->group->query->plan;
     const struct kl_table *t = plan->table;
@@ -18,7 +21,8 @@ static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) 
         .slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 4),
         .vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 1)};
     bool *added = KL_ARENA_ARRAY(&ld->arena, bool, t->n_cols + 1);
-    KL_ASSERT(r->cols != NULL && r->slots != NULL && r->vals != NULL && added != NULL); /* a few KB of 256 MB */
+    /* these need only a few KB of the arena's 256 MB */
+    KL_ASSERT(r->cols != NULL && r->slots != NULL && r->vals != NULL && added != NULL);
     r->cols[0] = KL_COL_SEQ;
     r->cols[1] = KL_COL_DELETED;
     r->cols[2] = KL_COL_ORIGIN;
@@ -38,13 +42,15 @@ static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) 
     }
 }
 
+/* Returns true if the plan reads a SHARED table through its primary key or an index. */
 static bool has_index_path(const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
     return p->table->type == KL_TABLE_SHARED &&
            (a->pk != NULL || a->n_eq > 0 || a->n_in > 0 || a->in_set != NULL || a->n_arms > 0);
 }
 
-/* KL_E_DECLINED: the table has to be scanned. */
+/* Opens a scan of only those rows that the index selects. Returns KL_E_DECLINED if the whole table must be scanned
+ * instead. */
 static enum kl_rc open_by_index(
     struct kl_live__load *ld, struct kl_live__reader *r, const struct kl_scan *scan, const struct kl_sets *sets) {
     struct kl_live__found *f = &ld->found;
@@ -63,7 +69,8 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
     kl_arena_reset(&ld->arena);
     choose_columns(ld, r);
     kl_live__evaluation_init(&r->evaluation, q, NULL, &ld->arena);
-    r->evaluation.steps = kl_steps_until((struct kl_until){.cancelled = &ld->cancelled}); /* also among hidden rows */
+    /* allows cancellation even while the scan is skipping hidden rows */
+    r->evaluation.steps = kl_steps_until((struct kl_until){.cancelled = &ld->cancelled});
     kl_guarding_init(&r->guarding, ld->live->engine, q->plan, &r->evaluation.ev);
     r->guarding.subqueries.open = NULL;
     r->guarding.subqueries.sets = kl_sets_ref(read.sets);
@@ -81,7 +88,7 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
         .sees_all = read.sees_all || !kl_auth_is_guarded(&r->evaluation.session, q->plan->table),
         .guarding = &r->guarding};
     enum kl_rc rc = KL_E_DECLINED;
-    if (!read.tombstones) { /* only matching rows are wanted */
+    if (!read.tombstones) { /* only matching rows are needed */
         kl_live__query_scan_range(q, &ld->arena, &r->range);
         scan.filter_ranges = &r->range;
         rc = has_index_path(q->plan) ? open_by_index(ld, r, &scan, read.sets) : rc;
@@ -99,7 +106,7 @@ enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader
     }
     r->row = (struct kl_live__row){
         .vals = r->vals, .seq = r->slots[0].i, .deleted = r->slots[1].b, .prev_seq = r->slots[3].i};
-    /* A row that UNDO has returned may keep its origin, and is new to every client all the same. */
+    /* A row that UNDO has restored may keep its old origin, but it is still new to every client. */
     r->origin = r->row.prev_seq == 0 && !r->row.deleted ? r->row.seq : r->slots[2].i;
     KL_ASSERT(r->row.seq <= ld->upto);
     return KL_OK;

@@ -1,20 +1,24 @@
-/* The groups of one writer, arranged so that a change finds those that it may concern. On that writer.
+/* Indexes the groups of one writer thread, so that a change quickly finds the groups that it may affect. Everything
+ * here runs on that writer thread.
  *
- * What a group's filter requires of one column decides where the group stands:
+ * The constraint that a group's filter places on one column determines the index:
  *
- *     column = value, IN     a hash map by (partition, column, value), common to all partitions
- *     a range                intervals over the values of the column
- *     nothing                an interval that contains every value
+ *     column = value, IN     a hash map keyed by (partition, column, value), shared by all partitions
+ *     a range                a set of intervals over the values of the column
+ *     no constraint          an interval that contains every value
  *
- * Every group stands in the hash map once, by its value or by a hash of its whole query, so that an equal query of the
- * same loop is found and shared. The further values of an IN list stand in a map of their own. A membership in a policy
- * counts as such a list, of the values in the group's set. Watchers (guarded.c) stand here as groups do. */
+ * Every group has exactly one entry in the hash map, keyed by its value or by a hash of its whole query, so that an
+ * equal query from the same event loop can be found and shared. The values of an IN list are stored in a separate map.
+ * A membership test in a policy counts as an IN list of the values in the group's policy set. Watchers (policies.c) are
+ * indexed like groups. */
 #include "live/registry.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
-#define FEW_LISTENERS 8 /* who can read what a large commit has changed; more are told, which holds up the writer */
+/* Up to this many listeners read the changes of a large commit from storage. If there are more, each change is
+ * reported, which delays the writer thread. */
+#define FEW_LISTENERS 8
 
-struct in_value { /* one more value of an IN list */
+struct in_value { /* index entry for one value of an IN list */
     struct kl_live__map_link link;
     struct kl_live__group *group;
 };
@@ -26,7 +30,7 @@ static struct in_value *in_value_of(struct kl_live__map_link *at) { return KL_CO
 
 static void find_begin(struct kl_live__registry *r) {
     r->n_matches = 0;
-    if (++r->change_no == 0) { /* the counter wrapped: old tags must not look like new ones */
+    if (++r->change_no == 0) { /* the counter has wrapped, so clear the old tags before their values are reused */
         for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
              at = kl_live__map_next(&r->eq, at)) {
             at->tag = 0;
@@ -45,7 +49,7 @@ static void add_match(void *ctx, void *group) {
     }
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 void kl_live__registry_init(struct kl_live__registry *r, struct kl_live *l) {
     r->live = l;
@@ -71,7 +75,7 @@ static void free_partition(struct kl_live__partition *p) {
 void kl_live__registry_deinit(struct kl_live__registry *r) {
     find_begin(r);
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&r->eq, at)) != NULL;) {
-        if (group_of(at)->subquery == 0) { /* with its watchers */
+        if (group_of(at)->subquery == 0) { /* watchers are freed with their group */
             add_match(r, group_of(at));
         }
     }
@@ -127,6 +131,7 @@ bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl
     return p != NULL && p->n_listeners > FEW_LISTENERS;
 }
 
+/* Counts one more listener for a partition and returns the partition, which is created if necessary. */
 static struct kl_live__partition *add_listener(struct kl_live__registry *r, uint32_t table, struct kl_slice user) {
     struct kl_live__partition *p = kl_live__registry_partition(r, table, user);
     if (p == NULL) {
@@ -153,7 +158,7 @@ static void remove_listener(struct kl_live__registry *r, struct kl_live__partiti
     }
 }
 
-/* ---- columns that are looked up ---- */
+/* ---- indexed columns ---- */
 
 static uint32_t value_hash(const struct kl_live__partition *p, uint16_t col, const struct kl_val *v) {
     uint64_t x = kl_val_hash(v) ^ ((uintptr_t)p >> 4) * 0x9E3779B97F4A7C15u ^ (uint64_t)col << 32;
@@ -171,7 +176,8 @@ static void count_eq(struct kl_live__partition *p, uint16_t col, int by) {
             return;
         }
     }
-    p->eq = kl_xrealloc(p->eq, (p->n_eq + 1u) * sizeof(*p->eq)); /* few columns, many partitions: no spare room */
+    /* no spare capacity, because there are many partitions with few columns each */
+    p->eq = kl_xrealloc(p->eq, (p->n_eq + 1u) * sizeof(*p->eq));
     p->eq[p->n_eq++] = (struct kl_live__eq_col){col, 1};
 }
 
@@ -231,7 +237,8 @@ static struct kl_live__group *find_same(
     return NULL;
 }
 
-/* The same whenever it is asked while the group is filed. A watcher's does not depend on sets. */
+/* Computes the constraint under which a group is indexed. The result stays the same for as long as the group is in the
+ * index. A watcher's constraint does not depend on policy sets. */
 static void range_of(
     struct kl_live__registry *r, const struct kl_live__group *g, struct kl_live__predicate_range *ret) {
     const struct kl_subquery *subquery = g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;
@@ -239,7 +246,8 @@ static void range_of(
     kl_live__query_range(g->query, subquery, sets, &r->arena, ret);
 }
 
-/* Into g->part, unless there is an equal group, which is returned instead. */
+/* Adds the group to the indexes of g->part and returns it. If an equal group is already there, returns that group
+ * instead. */
 static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
     struct kl_live__partition *p = g->part;
@@ -266,6 +274,7 @@ static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_
     return g;
 }
 
+/* Removes a group from the indexes of its partition. */
 static void unfile_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
     struct kl_live__partition *p = g->part;

@@ -1,4 +1,5 @@
-/* The groups of one writer, by what their filters require (registry.c). All on that writer. */
+/* The registry contains the groups of one writer thread, indexed by the constraints of their filters (registry.c). Only
+ * that writer thread uses it, except where a comment names another thread. */
 #ifndef KL_LIVE_REGISTRY_H
 #define KL_LIVE_REGISTRY_H
 
@@ -15,27 +16,29 @@ struct kl_live__interval_col {
 };
 /* The budget (base/steps.h) for matching the changes of one commit to one partition. */
 #define KL_LIVE__COMMIT_STEPS ((int64_t)30 * KL_BRIEF_STEPS)
-/* Returns the cost of the nth change of a partition in a commit, for which n_groups were found. Groups count only from
- * more changes on than a batch has commands: many subscribers alone are no reason to make them all read from
- * storage. */
+/* Returns the cost in steps of the nth change to a partition within a commit, for which n_groups candidate groups were
+ * found. Groups are charged only after 1000 changes, which is more than a write batch has commands, so that a large
+ * number of subscribers alone does not force them all to read from storage. */
 static inline int64_t kl_live__change_steps(const struct kl_change *c, size_t nth, size_t n_groups) {
     size_t bytes = n_groups > 0 ? c->new_row.len + c->old_row.len : 0;
     return (int64_t)(1000 + 2 * bytes + (nth > 1000 ? 200 * n_groups : 0));
 }
-/* A partition that somebody listens to. */
+/* A partition that has at least one registered group or watch. */
 struct kl_live__partition {
-    struct kl_live__map_link link; /* in registry->parts */
+    struct kl_live__map_link link; /* entry in registry->parts */
     uint32_t table_id;
-    uint32_t n_listeners;           /* groups and watches */
-    int64_t last_seq;               /* of its newest change */
-    struct kl_intervals rest;       /* groups whose filters require nothing of a column: each contains every value */
-    struct kl_live__watch *watches; /* of re-run queries */
-    struct kl_live__shape *shapes;  /* of their reads */
-    uint32_t n_watches, n_told;     /* n_told: of the last commit */
-    uint64_t commit_no;             /* the last one that changed it while it had watches */
-    int64_t changed_ns;             /* when that one was visible, or a little later */
-    uint64_t matched_no;            /* the last commit whose changes were matched here; the next two are about it */
-    int64_t steps;                  /* left of its budget: match_changes.c */
+    uint32_t n_listeners; /* number of groups and watches */
+    int64_t last_seq;     /* _seq of the partition's latest change */
+    /* groups whose filters constrain no column; each has an interval that contains every value */
+    struct kl_intervals rest;
+    struct kl_live__watch *watches; /* list of the watches of re-run queries */
+    struct kl_live__shape *shapes;  /* list of the column sets that the watched reads constrain */
+    uint32_t n_watches, n_told;     /* n_notified counts the watches notified of the latest commit */
+    uint64_t commit_no;             /* number of the latest commit that changed the partition */
+    int64_t changed_ns;             /* monotonic time at which that commit became visible, or slightly later */
+    /* number of the latest commit matched against the partition; the next two fields refer to that commit */
+    uint64_t matched_no;
+    int64_t steps; /* remaining step budget; see match_changes.c */
     size_t n_changes;
     struct kl_live__eq_col *eq;
     struct kl_live__interval_col *range;
@@ -44,21 +47,23 @@ struct kl_live__partition {
 };
 struct kl_live__registry {
     struct kl_live *live;
-    struct kl_live__map parts;       /* by table and user */
-    struct kl_live__map eq;          /* groups, by partition, column and value, or by query */
-    struct kl_live__map in;          /* the further values of IN lists */
-    struct kl_live__map buckets;     /* the reads of watches: watch.c */
-    _Atomic uint64_t n_listeners;    /* written by the writer */
-    struct kl_live__group **matches; /* what kl_live__registry_find.. found for the change at hand */
+    struct kl_live__map parts;    /* partitions, keyed by table and user */
+    struct kl_live__map eq;       /* all groups, keyed by partition, column and value, or else by their whole query */
+    struct kl_live__map in;       /* one entry for each value of a group's IN list */
+    struct kl_live__map buckets;  /* the reads of all watches; see watch.c */
+    _Atomic uint64_t n_listeners; /* number of groups and watches; written only by the writer thread */
+    struct kl_live__group **matches; /* result of the latest kl_live__registry_find_* call */
     size_t n_matches, cap_matches;
-    struct kl_map histories;               /* table id -> see guarded.c */
-    int64_t paid_until_ns[KL_LIVE__LANES]; /* see match_changes.c */
+    struct kl_map histories; /* table id -> struct history; see policies.c */
+    /* per-lane state of the leaky bucket that limits writer time; see match_changes.c */
+    int64_t paid_until_ns[KL_LIVE__LANES];
     uint32_t change_no;
     uint64_t commit_no;
     int64_t committed_ns;
-    struct kl_live__change_batch **batches; /* by hub->index: being filled; NULL: none */
+    /* batches being collected, indexed by hub->index; NULL if a hub has no events */
+    struct kl_live__change_batch **batches;
     size_t n_batches;
-    /* scratch memory of the change or call at hand, and the events that were encoded for it */
+    /* Scratch memory for the current change or call, and a cache of the events encoded for that change. */
     struct kl_arena arena;
     struct kl_buf text;
     struct kl_live__encoded {
@@ -68,77 +73,102 @@ struct kl_live__registry {
     } encoded[4];
     size_t n_encoded;
 };
+/* Initializes a registry, which must be zeroed. */
 void kl_live__registry_init(struct kl_live__registry *r, struct kl_live *l);
-void kl_live__registry_deinit(struct kl_live__registry *r); /* and the groups in it */
+/* Frees the contents of the registry, including the groups that are still registered. */
+void kl_live__registry_deinit(struct kl_live__registry *r);
+/* Returns the registry of the writer thread that owns `shard`. */
 struct kl_live__registry *kl_live__registry_of(struct kl_live *l, uint16_t shard);
+/* Returns the partition for a table and an owner, or NULL if it has no listeners. */
 struct kl_live__partition *kl_live__registry_partition(
-    struct kl_live__registry *r, uint32_t table, struct kl_slice user); /* NULL */
-/* An equal group of the same loop if there is one; else registers g and returns it. */
+    struct kl_live__registry *r, uint32_t table, struct kl_slice user);
+/* Registers `g` and returns it. If an equal group of the same event loop is already registered, returns that group
+ * instead. */
 struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct kl_live__group *g);
+/* Unregisters a group and its watchers, without freeing them. */
 void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g);
-/* A watch enters its partition, or leaves it, without reads. */
+/* Adds a watch to its partition. The watch has no reads until kl_live__watch_move is called. */
 void kl_live__registry_watch(struct kl_live__registry *r, struct kl_live__watch *w);
+/* Removes a watch from its partition. The watch must have no reads left. */
 void kl_live__registry_unwatch(struct kl_live__registry *r, struct kl_live__watch *w);
-/* Makes them g->guarded->active, by which the group may stand elsewhere. */
+/* Makes `sets` the group's active policy sets, and indexes the group again because its constraint may depend on
+ * them. */
 void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets);
-/* Each fills r->matches, in which a group or watcher stands once: those that may match a version of the row, all of a
- * table, all of a partition. */
+/* Fills r->matches with the groups and watchers whose filters may match the old or new version of a row. Each appears
+ * once. */
 void kl_live__registry_find_versions(
     struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
+/* Fills r->matches with all groups and watchers of a table. */
 void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table);
+/* Fills r->matches with all groups and watchers of a partition. */
 void kl_live__registry_find_partition(struct kl_live__registry *r, const struct kl_live__partition *p);
 
-/* ---- what re-run queries have read (watch.c); on the writer ---- */
+/* ---- the read sets of re-run queries (watch.c); on the writer thread ---- */
 struct kl_live__reads {
-    struct kl_read *at; /* finished; owned */
+    struct kl_read *at; /* reads that kl_reads_finish has processed; owned */
     size_t n;
 };
-/* One partition that such a query reads, as its writer knows it. The fields from `reads` on are the writer's between
- * `call` and `reply`, else the query's. */
+/* A re-run query's registration at one partition. The fields from `reads` onward belong to the writer thread between
+ * `call` and `reply`, and to the query at all other times. */
 struct kl_live__watch {
-    struct kl_shard_call call; /* to begin, to move and to end */
+    struct kl_shard_call call; /* request to the writer thread to begin, update or end the watch */
     struct kl_task reply;
     struct kl_live__group *group;
     uint32_t table_id;
     struct kl_slice user;
-    struct kl_live__partition *part;     /* writer */
-    struct kl_live__watch *next, **link; /* writer: in part->watches */
-    uint64_t commit_no;                  /* writer: the last commit that the loop was told of */
-    struct kl_live__reads reads;         /* that are watched */
-    struct kl_live__reads wanted;        /* that are to be watched instead */
-    int64_t unwatched_ns; /* since when `wanted` has rows that matter and are not watched; 0: it has none */
+    struct kl_live__partition *part;     /* writer thread: the watched partition */
+    struct kl_live__watch *next, **link; /* writer thread: links in part->watches */
+    uint64_t commit_no;                  /* writer thread: latest commit of which the event loop was notified */
+    struct kl_live__reads reads;         /* reads that are currently watched */
+    struct kl_live__reads wanted;        /* reads that replace the watched ones at the next call */
+    int64_t unwatched_ns; /* time since which `wanted` has included rows that are not watched; 0 if there are none */
     enum kl_live__watch_task { KL_LIVE__STAY, KL_LIVE__BEGIN, KL_LIVE__MOVE, KL_LIVE__END } task;
-    bool missed; /* one of these rows may have changed meanwhile */
+    bool missed; /* one of the unwatched rows may have changed before the watch was updated */
 };
-void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w); /* from w->reads to w->wanted */
+/* Replaces the watched reads with w->wanted, and sets w->missed if a commit may have been missed. */
+void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w);
+/* Frees the registry's index of watched reads at shutdown. */
 void kl_live__watches_deinit(struct kl_live__registry *r);
-/* Tells the queries that have read a version of the row, or all that watch the partition; each once a commit. */
+/* Invalidates the re-run queries whose reads cover the old or new version of a row. Each watch is notified at most once
+ * per commit. */
 void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
+/* Invalidates all re-run queries that watch the partition. Each watch is notified at most once per commit. */
 void kl_live__watches_tell_all(struct kl_live__registry *r, struct kl_live__partition *p);
 
-/* ---- the watches of one re-run query (rerun_watches.c); by whoever runs it, loop or pool ---- */
+/* ---- the watches of one re-run query (rerun_watches.c); used by the event loop, or by the query pool during a run
+ * ---- */
 struct kl_live__watches {
-    struct kl_live__watch *at; /* one for each partition that it may read */
+    struct kl_live__watch *at; /* one watch for each partition that the query may read */
     uint32_t n;
 };
-/* These three give the watches a task, of which the writers hear by kl_live__watches_post. reads: of a run that began
- * at began_ns; they are finished here. */
+/* Creates a watch on the whole of each partition that the group's query may read. Like the next two functions, this
+ * only prepares a request, which kl_live__watches_post sends to the writer threads. */
 void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g);
+/* Prepares the watches to cover `reads`, the read set of a run that started at `began_ns`. Calls kl_reads_finish on
+ * `reads`. */
 void kl_live__watches_want(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns);
+/* Prepares the removal of all watches. */
 void kl_live__watches_end(struct kl_live__watches *x);
-/* On the loop. Returns how many were asked. Each holds the group until `replied`, which has to let go of it. */
+/* Sends the prepared requests to the writer threads and returns their number. Runs on the event loop. Each request has
+ * a hold on the group, which `replied` must release. */
 uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply));
-/* Whether q reads the same partitions. */
+/* Returns true if `q` reads exactly the partitions that `x` watches. */
 bool kl_live__watches_fit(const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q);
-size_t kl_live__watches_bytes(const struct kl_live__watches *x); /* with what the writers keep; about */
+/* Returns an estimate of the memory that the watches use, including their entries at the writer threads. */
+size_t kl_live__watches_bytes(const struct kl_live__watches *x);
+/* Frees the watches and their reads. */
 void kl_live__watches_free(struct kl_live__watches *x);
 
-/* ---- guarded queries (guarded.c); on the writer ---- */
-/* After the group has joined: decides whether p->sets hold, and tells p what has moved. */
+/* ---- queries with a policy filter (policies.c); on the writer thread ---- */
+/* Handles the policy state at a sync point, after the group has joined. Clears p->sets if they are stale, and records
+ * in `p` when the columns that the policies read last changed. */
 void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p);
-/* Before the changes of a commit are matched. */
+/* Updates the column histories for a commit, and stops the groups whose policy sets it changes. Must be called before
+ * the changes are matched. */
 void kl_live__guarded_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n);
+/* Returns true if the writer thread records when the columns of this table change. */
 bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table);
+/* Frees the column history of a dropped table. */
 void kl_live__forget_history(struct kl_live__registry *r, uint32_t table);
 
 #endif

@@ -1,67 +1,71 @@
-/* Re-run queries: those that cannot be maintained change by change, such as ORDER BY with LIMIT, aggregates, joins,
- * subqueries and views.
+/* Runs re-run queries, which are those that cannot be maintained incrementally, such as ORDER BY with LIMIT,
+ * aggregates, joins, subqueries and views.
  *
- * The query runs again after a commit to rows that it has read, at most every reevaluate_min_interval_ms, and its
- * subscribers get the differences to the last result. Equal queries of one loop share a group, a run and a result, also
- * those of different users if the result does not depend on who asks.
+ * The query runs again after a commit changes rows that it has read, at most once every reevaluate_min_interval_ms. Its
+ * subscribers receive the differences from the previous result. Equal queries on one event loop share a group, its runs
+ * and its result, even across users if the result does not depend on the user.
  *
- * Until the first run has ended, whole partitions are watched. After each run the writers get its reads, if they are
- * others than before (rerun_watches.c), and the next run waits for their replies.
+ * Whole partitions are watched until the first run has ended. After each run, the read set is sent to the writer
+ * threads if it has changed (rerun_watches.c), and the next run waits for their replies.
  *
  *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (rerun_turns) ---> RUNNING in the query pool
  *       ^                                                                       |
  *       +------ differences to LIVE subscribers, the whole result to others <---+
  *
- * A writer tells of a commit after it is visible, and a run reads a moment after it began. So a run that begins after
- * the loop was told includes the change, and `dirty` is cleared when a run begins. A subscription that joins during a
- * run waits for the next one, since this one may lack a change that its client was told to be committed.
+ * A writer thread reports a commit after it has become visible, and a run takes its snapshot after it has started. A
+ * run that starts after the notification therefore includes the change, so `dirty` is cleared when a run starts. A
+ * subscription that joins during a run waits for the next one, because the current run may lack a change whose commit
+ * its client has already seen.
  *
- * A query that reads the clock also runs when time may have changed the result: when the first row leaves, where it is
- * known that rows only leave, else every second.
+ * A query that reads the clock also runs when time may have changed its result. If time can only remove rows, it runs
+ * when the first row expires; otherwise it runs every second.
  *
- * A result has no history. A subscriber whose client was full, or that comes back with `from`, gets the whole result
- * again ("resync").
+ * A result has no history. A subscriber whose output queue was full, or that resumes with `from`, receives the whole
+ * result again ("resync").
  *
- * The group is held by whatever the query waits for: timer, queue, run, and replies of writers. */
+ * Each pending timer, queue entry, run and writer reply has a hold on the group. */
 #include "live/registry.h"
 
 #include "live/result.h"
 
-#define EVICT_MS 500 /* between two checks whether results hold memory that others need */
+#define EVICT_MS 500 /* interval between checks for results whose memory the budget reclaims */
 #define CLOCK_MS 1000
-#define CLOCK_MAX_MS (60 * 1000) /* months are not equally long; and a group that nobody reads waits for its timer */
+/* Maximum delay of the clock timer. Predicted times are inexact because months differ in length, and an unused group is
+ * not freed until its timer fires. */
+#define CLOCK_MAX_MS (60 * 1000)
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
     union {
-        struct kl_task task;  /* back from the query pool */
-        struct kl_turn place; /* to it: begins with the same task */
+        struct kl_task task;  /* posted to the event loop when a run has ended */
+        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
     };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
     struct kl_live__watches watches;
-    uint32_t n_asked;      /* watches whose writer has not replied */
-    enum run_state state;  /* move_run changes it */
-    bool dirty;            /* something that it reads has changed since the last run began */
-    bool over;             /* takes no subscribers any more */
+    uint32_t n_asked;      /* number of watch requests to which a writer thread has not replied yet */
+    enum run_state state;  /* modified only by set_run_state */
+    bool dirty;            /* data that the query reads has changed since the last run started */
+    bool over;             /* the group accepts no new subscribers */
     int64_t sent_began_ns; /* began_ns of the last completed run */
-    int64_t ran_ms;        /* when the last run began */
+    int64_t ran_ms;        /* monotonic time at which the last run started */
     struct kl_delayed timer;
-    struct kl_delayed clock;        /* time may have changed the result */
-    bool ticking;                   /* it is set */
-    struct kl_live__turn turn;      /* while QUEUED or RUNNING */
-    struct kl_live__query *rebound; /* the same text, bound to a newer catalog: this is what runs. NULL: the group's */
-    struct kl_charge charge;        /* the memory of the result is charged to one of the subscribers */
-    char *payer;                    /* that subscriber's name */
-    size_t paid;                    /* bytes */
-    /* whoever runs it, loop or pool */
+    struct kl_delayed clock;   /* timer that fires when time may have changed the result */
+    bool ticking;              /* the `clock` timer is set */
+    struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
+    /* the query bound to a newer catalog, which runs in place of the group's query; may be NULL */
+    struct kl_live__query *rebound;
+    struct kl_charge charge; /* the memory of the result is charged to one of the subscribers */
+    char *payer;             /* name of the user who is charged */
+    size_t paid;             /* number of bytes currently charged */
+    /* The following fields belong to the query pool during a run, and to the event loop otherwise. */
     struct kl_live__result *result;
-    struct kl_live__frames changes; /* events that the run has found */
+    struct kl_live__frames changes; /* change events that the run has produced */
     int64_t seq;
     int64_t began_ns;
-    int64_t run_us;   /* how long it took */
-    int64_t turns_us; /* as in struct kl_eval */
-    bool renewed;     /* the differences cannot be told: everybody gets the whole result */
+    int64_t run_us;   /* duration of the run */
+    int64_t turns_us; /* microseconds until time changes the result; see struct kl_eval */
+    bool renewed;     /* no differences are available, so all subscribers receive the whole result */
     enum kl_rc rc;
     struct kl_err err;
 };
@@ -91,8 +95,9 @@ static void send_ack(struct kl_live__rerun *r, struct kl_live__sub *s, struct kl
     kl_live__sub_send_ack(s, &ack);
 }
 
-/* rows: those of the batch; emptied. The acknowledgement goes out before the first batch and says what that says; only
- * when rows follow, there is nothing yet to resume from. */
+/* Sends the contents of `rows` as a batch and empties the buffer. The first batch is preceded by an acknowledgement
+ * with the same status. If rows follow, the acknowledgement has no _seq, because the client cannot resume from it
+ * yet. */
 static void send_batch(
     struct kl_live__rerun *r, struct kl_live__sub *s, bool resync, struct kl_buf *rows, struct kl_live__batch *b) {
     struct kl_buf *text = &r->group->hub->text;
@@ -108,6 +113,8 @@ static void send_batch(
     b->num++;
 }
 
+/* Sends the rows of the result to a subscriber in batches. The last_rows option applies only to the initial result, not
+ * to a resync. */
 static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool resync) {
     size_t n = kl_live__result_count(r->result), most = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
     struct kl_live__batch b = {.has_more = true, .last_seq = r->seq};
@@ -156,12 +163,12 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
     struct kl_live__rerun *r = s->group->rerun;
     if (!kl_live__output_has_room(s->client)) {
         kl_live__output_stall(s->client);
-    } else if (r->state != RUNNING) { /* else at the end of the run */
+    } else if (r->state != RUNNING) { /* otherwise the result is sent when the run ends */
         send_result(r, s);
     }
 }
 
-/* ---- a run, in the query pool ---- */
+/* ---- running the query in the query pool ---- */
 
 static void keep_change(void *ctx, struct kl_slice event) {
     struct kl_live__rerun *r = ctx;
@@ -175,6 +182,8 @@ static void keep_change(void *ctx, struct kl_slice event) {
 
 static void run_back(struct kl_task *t);
 
+/* Executes the query in the query pool, computes the differences from the previous result, and posts the outcome to the
+ * event loop. */
 static void run_query(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     const struct kl_live__query *q = query_of(r);
@@ -189,7 +198,8 @@ static void run_query(struct kl_task *t) {
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
     r->began_ns = kl_clock_mono_ns();
-    KL_ASSERT(seq >= r->seq); /* equal where another server writes, and has not */
+    /* the values are equal on a follower if the leader has written nothing since the last run */
+    KL_ASSERT(seq >= r->seq);
     r->seq = seq;
     r->turns_us = INT64_MAX;
     kl_err_clear(&r->err);
@@ -212,7 +222,7 @@ static void run_query(struct kl_task *t) {
 
 /* ---- memory ---- */
 
-/* Releases the charge of the result, and makes `user` the payer of the next one. */
+/* Releases the result's memory charge, and makes `user` the payer of future charges. */
 static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
     kl_charge_end(&r->charge);
     free(r->payer);
@@ -270,7 +280,8 @@ static void charge_result(struct kl_live__rerun *r) {
 static void evict_payer(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     kl_live__group_hold(g);
-    for (uint32_t i = g->n_subs; i > 0; i--) { /* backwards, because the last subscriber takes a freed position */
+    for (uint32_t i = g->n_subs; i > 0; i--) {
+        /* iterate backward, because the last subscriber moves into a freed position */
         struct kl_live__sub *s = kl_live__group_sub(g, i - 1);
         if (belongs_to_payer(r, s)) {
             kl_live__sub_end(s, "SUBSCRIPTION_FAILED", KL_S(KL_BUDGET_EVICTED));
@@ -283,6 +294,8 @@ static void evict_payer(struct kl_live__rerun *r) {
 
 /* ---- after a run ---- */
 
+/* Sends the differences of the latest run to a subscriber. If its output queue fills up, the subscription falls
+ * behind. */
 static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
     struct kl_live__hub *h = r->group->hub;
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -303,6 +316,8 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
     }
 }
 
+/* Delivers a completed run. LIVE subscribers receive the differences, and new or lagging subscribers receive the whole
+ * result. */
 static void tell_subscribers(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     r->sent_began_ns = r->began_ns;
@@ -336,8 +351,8 @@ static void end_subscribers(struct kl_live__rerun *r, const char *code, const ch
     }
 }
 
-/* The catalog has changed. Runs the same text bound to the new one; if that reads other partitions, its subscribers
- * join another group. */
+/* Binds the query again after the catalog has changed, and marks it for another run. If it now reads other partitions,
+ * its subscribers move to another group. If binding fails, they end with an error. */
 static void rebind_query(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     struct kl_live__query *q;
@@ -354,7 +369,8 @@ static void rebind_query(struct kl_live__rerun *r) {
             err.msg);
         return;
     }
-    /* A group that did not read the session may have subscribers with different ones. */
+    /* If the query did not depend on the session before, its subscribers may have different sessions and can no longer
+     * share the group. */
     if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
         !kl_live__watches_fit(&r->watches, g->hub->live, q)) {
         kl_live__query_free(q);
@@ -367,12 +383,12 @@ static void rebind_query(struct kl_live__rerun *r) {
     kl_live__query_free(r->rebound);
     r->rebound = q;
     r->dirty = true;
-    r->ran_ms = 0; /* it did not run */
+    r->ran_ms = 0; /* the stale plan did not execute, so the minimum interval does not apply */
 }
 
-/* ---- when to run ---- */
+/* ---- scheduling ---- */
 
-/* Starts the runs whose turn it is. A run keeps the hold on its group that it has had in the queue. */
+/* Starts the queued runs that may run now. A run keeps the hold on its group that it acquired when it was queued. */
 static void start_queued(struct kl_live__hub *h) {
     for (struct kl_live__turn *t; (t = kl_live__turn_next(h)) != NULL;) {
         struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
@@ -392,15 +408,16 @@ static void start_queued(struct kl_live__hub *h) {
 
 static void watch_memory(struct kl_live__hub *h);
 
-/* Evicts the payer of one group, if the memory budget requires it. Groups may be freed meanwhile, so the search begins
- * again after each. Returns false if there is none; then *ret_any is true if any result is charged. */
+/* Evicts the payer of one group if the memory budget requires it, and returns true. The caller repeats the call,
+ * because an eviction may free groups and invalidate the iteration. If there is nothing to evict, returns false and
+ * sets *ret_any to whether any result is charged. */
 static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
     *ret_any = false;
     for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
          at = kl_live__map_next(&h->reruns, at)) {
         struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
         struct kl_live__rerun *r = g->rerun;
-        if (r->state == RUNNING || g->n_subs == 0) { /* the end of a run starts the timer again */
+        if (r->state == RUNNING || g->n_subs == 0) { /* the end of a run restarts the eviction timer */
             continue;
         }
         *ret_any |= r->charge.taken > 0;
@@ -441,10 +458,12 @@ static void run_clock(struct kl_task *t) {
     kl_live__group_unhold(r->group);
 }
 
+/* Sets the timer that runs a time-dependent query again, replacing any pending one. */
 static void set_clock(struct kl_live__rerun *r) {
     const struct kl_plan *p = query_of(r)->plan;
     if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->turns_us == INT64_MAX)) {
-        return; /* without a row none can leave */
+        /* no timer is needed if the query ignores the clock, has no subscribers, or has no row that can expire */
+        return;
     }
     if (r->ticking) {
         kl_loop_take_back(r->group->hub->loop, &r->clock);
@@ -474,6 +493,8 @@ static void run_watched(struct kl_task *t) {
 
 static void ask_writers(struct kl_live__rerun *r) { r->n_asked += kl_live__watches_post(&r->watches, run_watched); }
 
+/* Handles the end of a run on the event loop. Delivers the result, binds a stale plan again or reports the error, and
+ * then schedules further runs. */
 static void run_back(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     struct kl_live__hub *h = r->group->hub;
@@ -496,7 +517,7 @@ static void run_back(struct kl_task *t) {
         watch_memory(h);
     }
     kl_live__frames_clear(&r->changes);
-    start_queued(h); /* before this one may run again */
+    start_queued(h); /* let waiting queries start before this one is queued again */
     schedule_run(r);
     kl_live__group_unhold(r->group);
     kl_live__hub_end(h);
@@ -509,8 +530,8 @@ static void run_timer(struct kl_task *t) {
     kl_live__group_unhold(r->group);
 }
 
-/* Returns the user in whose turn the query runs. If users share it, that is the one with the fewest runs, so that no
- * subscriber can delay it for the others. */
+/* Returns the user in whose queue the query runs. If several users share the query, chooses the one with the fewest
+ * runs, so that no subscriber can delay it for the others. */
 static struct kl_slice choose_user(const struct kl_live__group *g) {
     struct kl_slice best = kl_live__query_user(g->query);
     size_t fewest = best.len > 0 ? 0 : SIZE_MAX;
@@ -525,6 +546,8 @@ static struct kl_slice choose_user(const struct kl_live__group *g) {
     return best;
 }
 
+/* Queues a run if the result is out of date and no run or watch request is pending. Sets a timer instead if the minimum
+ * interval has not elapsed. */
 static void schedule_run(struct kl_live__rerun *r) {
     struct kl_live__hub *h = r->group->hub;
     int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->o.reevaluate_min_interval_ms : 0;
@@ -555,7 +578,7 @@ bool kl_live__rerun_is_current(const struct kl_live__group *g) {
     return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_asked == 0;
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static void free_rerun(struct kl_live__group *g) {
     struct kl_live__rerun *r = g->rerun;
@@ -571,7 +594,8 @@ static void free_rerun(struct kl_live__group *g) {
     kl_live__group_free(g);
 }
 
-/* Nobody holds the group: the writers forget it, then it goes. */
+/* Handles the release of the group's last hold: removes the watches from the writer threads, and frees the group once
+ * they have replied. */
 static void stop_watching(struct kl_live__group *g) {
     g->rerun->over = true;
     g->unused = free_rerun;

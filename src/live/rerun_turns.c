@@ -1,15 +1,15 @@
-/* Decides which re-run query of a loop goes to the query pool next. On that loop.
+/* Decides which re-run query of an event loop is sent to the query pool next. Everything here runs on that loop.
  *
- * Each user has a queue, and the queues take turns. Few runs are in the pool at a time, so that other statements do not
- * wait behind thousands of them. A user who has no run there may start one beyond that number, so that slow queries of
- * other users do not stall it. */
+ * Each user has a queue, and the queues are served in round-robin order. Only a few runs are in the pool at a time, so
+ * that other statements do not wait for thousands of them. A user with no active run may start one beyond that limit,
+ * so that slow queries of other users do not stall it. */
 #include "live/internal.h"
 
-#define RUNS_MAX 4        /* of one loop at a time */
-#define FIRST_RUNS_MAX 32 /* including the first run of each further user */
+#define RUNS_MAX 4        /* maximum number of concurrent runs per event loop */
+#define FIRST_RUNS_MAX 32 /* higher limit, which applies to users who have no active run */
 
 struct kl_live__run_queue {
-    struct kl_live__run_queue *next; /* in the hub's list, while it has waiting runs */
+    struct kl_live__run_queue *next; /* next queue in the hub's list of queues with waiting runs */
     struct kl_live__turn *first, *last;
     size_t n_waiting, n_running;
     size_t user_len;

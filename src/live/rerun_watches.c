@@ -1,8 +1,8 @@
-/* The watches of one re-run query: what its writers are to watch, and the calls that tell them. watch.c is the
- * writer's side. */
+/* Manages the watches of one re-run query: determines which reads the writer threads must watch, and sends the
+ * requests. watch.c implements the writer thread's side. */
 #include "live/registry.h"
 
-#define READ_BYTES 256 /* with its bucket and its interval */
+#define READ_BYTES 256 /* estimated memory for one watched read, including its bucket and its interval */
 
 static struct kl_live__reads copy_reads(const struct kl_read *reads, size_t n) {
     return (struct kl_live__reads){n > 0 ? memcpy(kl_xmalloc(n * sizeof(*reads)), reads, n * sizeof(*reads)) : NULL, n};
@@ -17,7 +17,7 @@ static bool are_watched(const struct kl_live__watch *w, const struct kl_read *re
 }
 
 static void give_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
-    free(w->wanted.at); /* of a run that failed afterwards */
+    free(w->wanted.at); /* may be left over from a run whose request was never posted */
     w->wanted = copy_reads(reads, n);
     w->task = task;
     w->unwatched_ns = 0;
@@ -55,7 +55,7 @@ void kl_live__watches_end(struct kl_live__watches *x) {
     }
 }
 
-/* On the writer. */
+/* Executes a watch's pending request on the writer thread, and posts the reply. */
 static void run_task(struct kl_shard_call *call) {
     struct kl_live__watch *w = KL_CONTAINER_OF(call, struct kl_live__watch, call);
     struct kl_live__registry *registry = kl_live__registry_of(w->group->hub->live, call->shard);
@@ -83,7 +83,8 @@ uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struc
         w->reply.run = replied;
         if (w->task == KL_LIVE__MOVE) {
             kl_engine_call_in_batch(g->hub->live->engine, &w->call);
-        } else if (!kl_live__post(g->hub->live, &w->call)) { /* the engine has stopped: see kl_live__reruns_free */
+        } else if (!kl_live__post(g->hub->live, &w->call)) {
+            /* the engine has stopped; kl_live__reruns_free frees the group */
             g->holds--;
         }
     }

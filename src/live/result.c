@@ -1,6 +1,6 @@
-/* See result.h. A row is kept as the JSON texts of its cells, without column names, in one block with all other rows of
- * its run, and with a hash. A run fills two growing buffers that are cut to size at its end, so between runs a result
- * holds one exact copy of its rows. */
+/* Implements result.h. Each row is stored with a hash as the JSON text of its cells, without column names, and all rows
+ * of a run share one block. A run fills two growing buffers that are shrunk to fit at its end, so between runs a result
+ * holds exactly one copy of its rows. */
 #include "live/result.h"
 
 #include "messages/messages.h"
@@ -8,21 +8,21 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define NAMES_BYTES ((size_t)4 << 20) /* column names of the two rows in a message */
-#define SUFFIX_BYTES 12               /* added to a name: _2 .. _4294967295 and a NUL */
+#define NAMES_BYTES ((size_t)4 << 20) /* space for the column names of the two rows in a message */
+#define SUFFIX_BYTES 12               /* space for the suffix of a duplicate name (_2 to _4294967295) and a NUL */
 
 struct kl_live__result {
     struct kl_sink sink;
     size_t max_bytes;
-    struct kl_sink_col *cols; /* one block with their names */
+    struct kl_sink_col *cols; /* a single allocation that also contains the column names */
     size_t n_cols;
     bool renewed;             /* the columns have changed since rows were adopted */
-    struct kl_buf labels;     /* "name": of each column, separated as cells are */
-    struct kl_buf text, rows; /* of the current or the last run */
-    bool has_seq;             /* runs have one more column, the _seq of the row */
-    struct kl_buf seqs;       /* those values, as int64_t, of the current or the last run */
+    struct kl_buf labels;     /* the string "name": for each column, separated by KL_LIVE__CELL_END */
+    struct kl_buf text, rows; /* text and row descriptors of the current or latest run */
+    bool has_seq;             /* each run has an additional last column with the row's _seq */
+    struct kl_buf seqs;       /* _seq values (int64_t) of the current or latest run */
     bool ended;
-    struct kl_live__text_rows last; /* the result; owns its memory */
+    struct kl_live__text_rows last; /* the adopted rows; owned */
     size_t n_row_key;
     uint16_t row_key[];
 };
@@ -48,7 +48,7 @@ static bool has_name(const struct kl_sink_col *cols, size_t n, struct kl_slice n
     return false;
 }
 
-/* One block that holds the names too; NULL: no memory. */
+/* Copies the columns and their names into one allocation, and makes the names unique. Returns NULL if out of memory. */
 static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     size_t bytes = n * sizeof(*cols);
     for (size_t i = 0; i < n; i++) {
@@ -72,7 +72,8 @@ static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     return copy;
 }
 
-/* Clients identify rows by the columns with the flag KL_COL_PK. Without the whole row key no column may have it. */
+/* Clears the key flags of all columns outside the row key. Clients identify rows by the columns that have KL_COL_PK, so
+ * no column may have that flag unless the whole key is present. */
 static void flag_key(const struct kl_live__result *r, struct kl_sink_col *cols, size_t n) {
     for (size_t i = 0; i < n; i++) {
         bool key = false;
@@ -93,7 +94,8 @@ static bool same_cols(const struct kl_live__result *r, const struct kl_sink_col 
     return same;
 }
 
-/* Rows of other columns are of no use any more. */
+/* Sets the columns for a new run. If they differ from the previous ones, discards the adopted rows and marks the result
+ * as renewed. */
 static enum kl_rc take_cols(struct kl_live__result *r, const struct kl_sink_col *given, size_t n, struct kl_err *err) {
     struct kl_sink_col *cols = copy_cols(given, n);
     if (!cols) {
@@ -125,7 +127,7 @@ const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, 
     return r->cols;
 }
 
-/* ---- taking a run ---- */
+/* ---- the sink that receives a run ---- */
 
 static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
@@ -136,6 +138,7 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     return take_cols(r, cols, n - r->has_seq, err);
 }
 
+/* Appends one row of a run as JSON text with its hash. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
 static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     struct kl_live__text_row row = {.at = (uint32_t)r->text.len};
@@ -188,7 +191,7 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
     return sorted[n] + 1;
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes) {
     struct kl_live__result *r = kl_xcalloc(1, sizeof(*r) + n_row_key * sizeof(*row_key));
@@ -218,7 +221,7 @@ void kl_live__result_free(struct kl_live__result *r) {
     }
 }
 
-/* Takes the buffer's memory, cut to size. */
+/* Detaches the buffer's memory and returns it, shrunk to fit. The caller owns the memory. */
 static void *take_memory(struct kl_buf *b) {
     void *data = b->len > 0 ? realloc(b->data, b->len) : NULL;
     if (b->len == 0) {
@@ -252,7 +255,7 @@ size_t kl_live__result_bytes(const struct kl_live__result *r) {
 
 /* ---- rows as JSON ---- */
 
-/* The first cell of `left`, which moves past it. */
+/* Returns the first cell of *left, and advances *left past it. */
 static struct kl_slice next_cell(struct kl_slice *left) {
     const char *stop = memchr(left->ptr, KL_LIVE__CELL_END, left->len);
     struct kl_slice cell = kl_slice(left->ptr, stop ? (size_t)(stop - left->ptr) : left->len);
@@ -290,7 +293,8 @@ struct differ {
     bool failed;
 };
 
-/* One change. Rows count from 1; 0: there is none. */
+/* Encodes one insert, update or delete and passes it to the callback. `old` and `new_` are 1-based row numbers, and 0
+ * means that the row does not exist in that run. */
 static void tell_change(struct differ *t, size_t old, size_t new_) {
     kl_buf_clear(&t->out);
     if (new_ == 0) {
@@ -314,6 +318,7 @@ static void tell_change(struct differ *t, size_t old, size_t new_) {
     }
 }
 
+/* Emits all differences: first the deletes, then the updates, and then the inserts. */
 static void tell_changes(struct differ *t, const struct kl_live__row_match *m) {
     for (size_t i = 0; i < m->n_old; i++) {
         if (!m->continues[i]) {

@@ -1,85 +1,97 @@
-/* The result of a re-run query, and the differences between two runs.
+/* Stores the result of a re-run query, and computes the differences between two runs.
  *
- *     run the query into kl_live__result_sink
- *     kl_live__result_renewed: kl_live__result_adopt; clients need all rows (kl_live__result_cols, kl_live__result_row)
- *     else:                    kl_live__result_diff gives the changes that bring a client's copy up to date
+ * The caller runs the query into kl_live__result_sink. If kl_live__result_renewed is then true, it calls
+ * kl_live__result_adopt and sends all rows to the clients (kl_live__result_cols, kl_live__result_row). Otherwise
+ * kl_live__result_diff produces the changes that bring a client's copy up to date.
  *
- * Applied in order, the changes turn the old rows into exactly the new ones. Each carries complete rows. A client finds
- * the old row by the query's row key if it has one, else by all its values; of equal rows it may take any.
+ * Applied in order, the changes turn the old rows into exactly the new ones. Each change carries complete rows. A
+ * client finds the old row by the query's row key if there is one, and otherwise by all its values; among equal rows it
+ * may choose any.
  *
- * Nothing here knows queries, subscriptions, storage or threads. One thread at a time uses a result. */
+ * This module does not depend on queries, subscriptions, storage or threads. Only one thread at a time may use a
+ * result. */
 #ifndef KL_LIVE_RESULT_H
 #define KL_LIVE_RESULT_H
 
 #include "types/rows.h"
 
 struct kl_live__result;
-/* row_key: output columns of which no two rows have the same values; NULL: none are known. max_bytes: of the rows of
- * one run. */
+/* Creates an empty result. `row_key` lists output columns that identify a row uniquely, or is NULL if none are known.
+ * `max_bytes` limits the size of the rows of one run. */
 struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes);
-void kl_live__result_free(struct kl_live__result *r); /* accepts NULL */
+void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts NULL. */
 
-/* Takes the rows of a run. A new run discards an unfinished one. KL_E_TOO_LARGE past the limit. Lives in the result. */
+/* Returns the sink that receives the rows of a run; the sink is part of the result. Starting a new run discards an
+ * unfinished one. The sink returns KL_E_TOO_LARGE if the rows exceed the limit. */
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
 
 /* Declares whether the next run has the _seq of each row as a last column, which is not part of the result. */
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
 /* Returns the _seq of row i after a successful run, or 0 if the run had no such column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
-/* Returns a value that the _seq of exactly the newest n rows reaches, or 0 if that includes all rows. */
+/* Returns a threshold such that exactly the newest `n` rows have a _seq at or above it. Returns 0 if all rows qualify
+ * or the rows have no _seq. */
 int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n);
 
-/* The columns, known once a run has begun. Names are made unique, since they are the keys of JSON rows: "id",
- * "id_2". */
+/* Returns the columns, which are known once a run has started. Duplicate names get a suffix ("id", "id_2"), because
+ * they are used as keys in JSON rows. */
 const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n);
-/* No rows were adopted yet, or the columns have changed since. */
+/* Returns true if no rows have been adopted yet, or if the columns have changed since then. */
 bool kl_live__result_renewed(const struct kl_live__result *r);
 
-/* The rows of the last run become the result. */
+/* Makes the rows of the latest run the current result. */
 void kl_live__result_adopt(struct kl_live__result *r);
-/* The same, and gives the differences: events as in encode.c, borrowed for the call; first deletes,
- * then updates, then inserts. Not for a renewed result. KL_E_NOMEM: some may be missing, so clients need all rows. */
+/* Receives one difference as an encoded event (see encode.c), which is valid only during the call. */
 typedef void kl_live__result_told(void *ctx, struct kl_slice event);
+/* Passes the differences between the current result and the latest run to `on_change`, and then adopts that run.
+ * Deletes come first, then updates, then inserts. Must not be called for a renewed result. After KL_E_NOMEM, some
+ * changes may be missing, so clients need all rows again. */
 enum kl_rc kl_live__result_diff(struct kl_live__result *r, kl_live__result_told *told, void *ctx, struct kl_err *err);
 
+/* Returns the number of rows in the current result. */
 size_t kl_live__result_count(const struct kl_live__result *r);
-/* Row i as a JSON object, in the order of the query. */
+/* Appends row `i`, counted in the query's order, as a JSON object. */
 void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out);
-size_t kl_live__result_bytes(const struct kl_live__result *r); /* memory that it holds */
+size_t kl_live__result_bytes(const struct kl_live__result *r); /* Returns the memory that the result uses, in bytes. */
 
 /* ---- matching the rows of two runs (result_diff.c) ---- */
 
-#define KL_LIVE__CELL_END '\n' /* between the cells of a row: JSON texts do not contain it */
+#define KL_LIVE__CELL_END '\n' /* separates the cells of a row; encoded JSON values never contain this character */
 
-/* Rows as text, each with a hash of its text. */
+/* The location and the hash of one row's text. */
 struct kl_live__text_row {
     uint64_t hash;
-    uint32_t at, len; /* in text */
+    uint32_t at, len; /* offset and length within the text of all rows */
 };
 struct kl_live__text_rows {
     const struct kl_live__text_row *rows;
     const char *text;
     size_t n;
 };
+/* Returns the text of row `i`. */
 static inline struct kl_slice kl_live__row_text(const struct kl_live__text_rows *t, size_t i) {
     return kl_slice(t->text + t->rows[i].at, t->rows[i].len);
 }
+
+/* Returns true if row `i` of `a` has the same text as row `j` of `b`. */
 static inline bool kl_live__row_equal(
     const struct kl_live__text_rows *a, size_t i, const struct kl_live__text_rows *b, size_t j) {
     return a->rows[i].hash == b->rows[j].hash && kl_slice_eq(kl_live__row_text(a, i), kl_live__row_text(b, j));
 }
 
-/* Which new row continues which old one. Rows before `first`, and those after the n_old and n_new that follow it, are
- * the same in both runs. */
+/* Pairs each new row with the old row that it replaces. The rows before `first` are the same in both runs, as are those
+ * after the following n_old old rows and n_new new rows. */
 struct kl_live__row_match {
     size_t first, n_old, n_new;
-    uint32_t *from;  /* of a new row: the old row that it continues, counted from 1; 0: none */
-    bool *continues; /* of an old row: whether a new row continues it */
-    bool any;        /* something differs */
+    uint32_t *from;  /* for each new row, the 1-based index of the old row that it is paired with, or 0 */
+    bool *continues; /* for each old row, whether a new row is paired with it */
+    bool any;        /* the two runs differ */
 };
-/* row_key as above; n_row_key 0: none is known. False: no memory. */
+/* Pairs the rows of two runs. `row_key` is as for kl_live__result_new, and n_row_key is 0 if no key is known. Returns
+ * false if out of memory; `m` must be deinitialized in either case. */
 bool kl_live__row_match_init(struct kl_live__row_match *m, const struct kl_live__text_rows *old,
     const struct kl_live__text_rows *new_, const uint16_t *row_key, size_t n_row_key, size_t n_cols);
+/* Frees the arrays of `m`. */
 void kl_live__row_match_deinit(struct kl_live__row_match *m);
 
 #endif

@@ -1,12 +1,13 @@
-/* Matches the rows of two runs of a query, in three steps:
+/* Pairs the rows of two runs of a query in three steps:
  *
- *   1. Equal rows at the start and at the end are skipped. Mostly that leaves only a few rows.
- *   2. Equal rows anywhere are paired.
- *   3. Of the rest, rows with the same key are paired: each pair is one row that has changed.
+ *   1. Equal rows at the start and at the end are skipped, which usually leaves only a few rows.
+ *   2. Equal rows are paired regardless of their position.
+ *   3. The remaining rows with equal keys are paired. Each such pair is one updated row.
  *
- * The key is the query's row key. If none is known, it is the fewest leading columns that distinguish the remaining
- * rows, as those of a GROUP BY do: a group whose count has changed becomes one update. A single remaining row on
- * either side is the same row. A wrong guess does no harm, since clients find old rows by all their values. */
+ * The key is the query's row key. If none is known, it is the shortest prefix of the columns that distinguishes the
+ * remaining rows. This typically finds the GROUP BY columns, so a group whose count has changed becomes one update. If
+ * a single row remains on each side, the two are paired. A wrong guess is harmless, because clients then find old rows
+ * by all their values. */
 #include "live/result.h"
 
 #include <stdlib.h>
@@ -16,18 +17,18 @@
 struct matcher {
     struct kl_live__row_match *m;
     const struct kl_live__text_rows *old, *new_;
-    const uint16_t *key; /* columns; NULL: the first n_leading */
+    const uint16_t *key; /* key columns; NULL means the first n_leading columns */
     size_t n_parts, n_leading;
-    /* old rows by hash, counted from 1; 0 ends a chain */
+    /* Hash chains of the old rows. Entries are 1-based row numbers, and 0 ends a chain. */
     uint32_t *heads, *next;
     size_t mask;
     uint64_t *old_keys, *new_keys;
-    size_t left_old, left_new; /* not paired yet */
+    size_t left_old, left_new; /* numbers of rows that are not paired yet */
 };
 
 /* ---- rows and keys ---- */
 
-/* Where cell n begins. */
+/* Returns a pointer to the start of cell `n` of a row. */
 static const char *find_cell(struct kl_slice row, size_t n) {
     const char *p = row.ptr, *end = row.ptr + row.len;
     for (; n > 0; n--) {
@@ -40,7 +41,7 @@ static const char *find_cell(struct kl_slice row, size_t n) {
     return p;
 }
 
-/* Part i of the key; the leading columns are one part. */
+/* Returns part `i` of a row's key. A key of leading columns consists of a single part. */
 static struct kl_slice key_part(const struct matcher *x, struct kl_slice row, size_t i) {
     const char *from = x->key ? find_cell(row, x->key[i]) : row.ptr;
     struct kl_slice rest = kl_slice(from, (size_t)(row.ptr + row.len - from));
@@ -66,6 +67,7 @@ static bool same_key(const struct matcher *x, struct kl_slice a, struct kl_slice
 
 /* ---- equal rows ---- */
 
+/* Skips the rows that are equal at the start and at the end of both runs, and records the range that remains. */
 static void skip_ends(struct matcher *x) {
     struct kl_live__row_match *m = x->m;
     size_t shorter = KL_MIN(x->old->n, x->new_->n), last = 0;
@@ -83,6 +85,7 @@ static void skip_ends(struct matcher *x) {
     x->left_new = m->n_new;
 }
 
+/* Allocates the hash chains and the result arrays for the remaining rows. Returns false if out of memory. */
 static bool alloc_matcher(struct matcher *x) {
     struct kl_live__row_match *m = x->m;
     size_t heads = 4;
@@ -150,7 +153,8 @@ static void hash_keys(struct matcher *x) {
     }
 }
 
-/* Chains the remaining old rows by their keys. False: two hashes are equal, so the key may not be unique. */
+/* Builds hash chains of the unpaired old rows by key. Returns false if two hashes are equal, which means that the key
+ * may not be unique. */
 static bool chain_keys(struct matcher *x) {
     bool unique = true;
     memset(x->heads, 0, (x->mask + 1) * sizeof(*x->heads));
@@ -198,6 +202,7 @@ static void match_single(struct matcher *x) {
     x->m->from[j] = (uint32_t)i + 1;
 }
 
+/* Pairs the remaining rows by the row key or, if there is none, by the shortest unique prefix of the columns. */
 static void match_changed(struct matcher *x, size_t n_cols) {
     if (x->left_old == 0 || x->left_new == 0) {
         return;

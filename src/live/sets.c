@@ -1,25 +1,26 @@
-/* Subscriptions whose policies have subqueries: how their sets get to the writer. On the loop, but for run_read.
+/* Reads the policy sets of subscriptions whose policies have subqueries. Everything here runs on the event loop, except
+ * for run_read.
  *
- * The writer matches changes with a subscription's sets, and reads no storage for it. The sets are read in the query
- * pool, at the snapshot of a sync point, while commits go on. So they count only from the next sync point on, if the
- * writer has seen no change between the two that concerns them (guarded.c):
+ * The writer thread matches changes using a subscription's policy sets, and never reads storage for this. The sets are
+ * read in the query pool from the snapshot of a sync point, while commits continue. They therefore take effect only at
+ * the next sync point, and only if the writer thread has seen no change that affects them in between (policies.c):
  *
- *     sync point --> read the sets --> sync point: they hold --> load --> LIVE
- *                         ^                 | they do not                   | a membership changes
- *                         +-----------------+-------------------------------+
+ *     sync point --> read the sets --> sync point: still valid --> load --> LIVE
+ *                         ^                 | stale                          | a membership changes
+ *                         +-----------------+--------------------------------+
  *
- * When memberships keep changing, every other attempt loads with the sets of its own snapshot and begins again, so that
- * the client is never left without news. */
+ * If memberships keep changing, every second attempt loads with the sets of its own snapshot and then starts again, so
+ * that the client still receives updates. */
 #include "live/internal.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct reading {
     union {
-        struct kl_task task;  /* to the loop */
-        struct kl_turn place; /* to the pool: begins with the same task */
+        struct kl_task task;  /* posted to the event loop */
+        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
     };
-    struct kl_live__sync_point point; /* a copy that has taken over the snapshot, and holds the group */
+    struct kl_live__sync_point point; /* copy of the sync point, which owns the snapshot and has a hold on the group */
     struct kl_err err;
     void (*done)(struct kl_live__sync_point *p, const struct kl_err *err);
 };
@@ -40,10 +41,13 @@ static void run_back(struct kl_task *t) {
     free(r);
 }
 
+/* Evaluates the policy subqueries on the sync point's snapshot in the query pool, and posts the sets to the event
+ * loop. */
 static void run_read(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
-    const struct kl__read_view view = {.snap = p->snap}; /* with a view, scans ask whether their index is still there */
+    /* with a read view, scans check that their index still exists */
+    const struct kl__read_view view = {.snap = p->snap};
     struct kl_live__evaluation x;
     struct kl_guarding g;
     struct kl_arena arena;

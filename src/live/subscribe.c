@@ -1,17 +1,19 @@
-/* Requests to subscribe and to unsubscribe: what is checked before a subscription begins. On the client's loop. */
+/* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
+ * on the client's event loop. */
 #include "live/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-/* By how much `from` may be off when it came as a number: JSON.parse and templates make a double of it. A rounded _seq
- * is one that a double holds, or it ends in a zero. */
+/* Returns the maximum rounding error of a `from` value that was sent as a number, which JavaScript converts to a
+ * double. A value can have been rounded only if a double represents it exactly or its last decimal digit is zero. */
 static int64_t rounding_error(int64_t n) {
     bool held = n > 0 && n >> __builtin_ctzll((uint64_t)n) < (int64_t)1 << 53;
     return n < (int64_t)1 << 53 || !(held || n % 10 == 0) ? 0 : (n >> 52) + 1;
 }
 
-/* Options of the message take precedence over OPTIONS (..) in the text. */
+/* Creates a subscription for a request. Options in the message take precedence over the OPTIONS (...) clause in the
+ * SQL. */
 static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_live_subscribe *req,
     const struct kl_live_subscribe *in_text, struct kl_slice as) {
     struct kl_live__sub *s = kl_xcalloc(1, sizeof(*s) + req->id.len + as.len);
@@ -59,7 +61,8 @@ static size_t query_bytes(const struct kl_live_subscribe *req) {
     return n;
 }
 
-/* Before the query is bound. Ends the subscription that has this id. */
+/* Validates a request before its query is bound, and ends any subscription with the same id. Returns false after
+ * sending an error to the client. */
 static bool check_request(struct kl_live_client *c, const struct kl_live_subscribe *req) {
     const char *code = "INVALID_SUBSCRIPTION_ID";
     uint32_t most = c->hub->live->o.max_per_connection;
@@ -80,6 +83,8 @@ static bool check_request(struct kl_live_client *c, const struct kl_live_subscri
     return true;
 }
 
+/* Validates the options against the bound query, and counts the subscription against its user's limit. Returns false
+ * after sending an error to the client. */
 static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q, const struct kl_live_subscribe *req) {
     char text[160];
     const struct kl_live__sub_options *o = s->options;
@@ -103,9 +108,10 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
     return true;
 }
 
-/* ---- beginning ---- */
+/* ---- starting a subscription ---- */
 
-/* Binds the query. NULL: the client has been told why it cannot be bound. */
+/* Binds the request's query into *ret and creates the subscription. Returns NULL after sending an error to the
+ * client. */
 static struct kl_live__sub *bind_sub(
     struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__query **ret) {
     struct kl_live_subscribe in_text;

@@ -1,4 +1,4 @@
-/* Subscriptions: their states, what they send, and their end. All on their loop.
+/* The states, output and termination of subscriptions. Everything here runs on the subscription's event loop.
  *
  *     JOINING --sync point--> LOADING --load--> LIVE
  *        ^                       ^               |
@@ -7,9 +7,9 @@
  *
  *     any --> ENDED
  *
- * A client knows every change up to some _seq and none after it. While its subscription is LIVE, that is the newest
- * change that was sent; else it is `cursor`, from which storage is read. catch_up.c decides when a subscription
- * moves. */
+ * A client has every change up to some _seq and none after it. While the subscription is LIVE, that is the _seq of the
+ * latest change sent. Otherwise it is `cursor`, from which the subscription continues in storage. catch_up.c decides
+ * when the state changes. */
 #include "live/load.h"
 
 #include <stdlib.h>
@@ -20,12 +20,13 @@
 
 #define TO(state) (1u << KL_LIVE__##state)
 static const uint8_t allowed[] = {
-    /* directly to LIVE: without rows, or the result of a re-run query */
+    /* A subscription goes directly to LIVE if it needs no initial rows or has a re-run query. */
     [KL_LIVE__JOINING] = TO(JOINING) | TO(LOADING) | TO(LIVE) | TO(ENDED),
-    /* to BEHIND: changes were lost or the load was broken off. To JOINING: the table was altered meanwhile */
+    /* LOADING leads to BEHIND if changes were dropped or the load was interrupted, and to JOINING if the table was
+     * altered. */
     [KL_LIVE__LOADING] = TO(LIVE) | TO(BEHIND) | TO(JOINING) | TO(ENDED),
     [KL_LIVE__LIVE] = TO(BEHIND) | TO(JOINING) | TO(ENDED),
-    /* directly to LIVE: the result of a re-run query */
+    /* A subscription with a re-run query goes directly to LIVE when it receives the whole result. */
     [KL_LIVE__BEHIND] = TO(LOADING) | TO(LIVE) | TO(JOINING) | TO(ENDED),
     [KL_LIVE__ENDED] = 0,
 };
@@ -56,14 +57,14 @@ void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ac
     kl_live__output_append(s->client, kl_live__frame_of(text), true);
 }
 
-/* ---- belonging: to a group, a user's limit, the list of those that hear of flushes ---- */
+/* ---- groups, per-user limits and the list for flush events ---- */
 
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_live__group *old = s->group;
     KL_ASSERT(!(s->flags & KL_LIVE__SUB_MEMBER) || kl_live__group_sub(g, s->link.tag) == s);
     kl_live__group_hold(g);
-    pthread_mutex_lock(&h->lock); /* system.live reads the text of its query */
+    pthread_mutex_lock(&h->lock); /* other threads read the group's query for system.live */
     s->group = g;
     pthread_mutex_unlock(&h->lock);
     if (old != NULL) {
@@ -112,6 +113,7 @@ enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct
                       USER_HELD_MB);
 }
 
+/* Removes the subscription from its user's memory total and subscription count. */
 static void uncount_sub(struct kl_live__sub *s) {
     struct kl_live *l = s->client->hub->live;
     struct kl_slice user = kl_live__client_user(s->client);
@@ -150,7 +152,7 @@ static void unwatch_flushes(struct kl_live__sub *s) {
     h->live->n_flush_subs--;
 }
 
-/* ---- the end ---- */
+/* ---- termination ---- */
 
 void kl_live__sub_free(struct kl_live__sub *s) {
     free(s->options);
@@ -183,7 +185,7 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
     }
     kl_live__group_unhold(s->group);
     s->group = NULL;
-    s->tasks++; /* until this function is done */
+    s->tasks++; /* keeps the subscription alive until this function returns */
     if (s->load != NULL) {
         kl_live__load_cancel(s->load);
     }

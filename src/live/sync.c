@@ -1,20 +1,21 @@
-/* Answers when a client has everything that was committed before it asked. On the client's loop.
+/* Handles sync requests, which complete when a client has been sent everything that was committed before the request.
+ * Runs on the client's event loop, except where noted.
  *
- *     loop: a _seq --> every writer: commits what it has begun --> loop: wait for subscriptions --> "synced"
+ *     event loop: take a _seq --> each writer: finish its commits --> event loop: wait for subscriptions --> "synced"
  *
- * What a writer has committed is in the loop's mailbox before its answer. From then on a subscription that is up to
- * date has told its client of it, and any other has when its cursor has passed the _seq. A re-run query has when it
- * need not run again, or has run since.
+ * A writer thread's change batches reach the loop's mailbox before its reply does. After all replies, a LIVE
+ * subscription has sent those changes, and any other subscription has sent them once its cursor reaches the _seq. A
+ * re-run query has sent them if it does not need to run again, or has run since the replies.
  *
- * Whatever may bring a subscription that far wakes its client (kl_live__hub_wake), and the hub looks here before it
- * tells the connection of its output. */
+ * Every event that may bring a subscription to that point wakes its client (kl_live__hub_wake). The hub then checks the
+ * pending requests before it notifies the connection. */
 #include "live/internal.h"
 
 #include "messages/messages.h"
 
 #include <stdlib.h>
 
-#define SYNCS_MAX 1000 /* of one client */
+#define SYNCS_MAX 1000 /* maximum number of pending sync requests per client */
 
 struct question {
     struct kl_shard_call call;
@@ -22,17 +23,18 @@ struct question {
 };
 struct kl_live__sync {
     struct kl_live__sync *next;
-    struct kl_live_client *client; /* loop; NULL: it has gone */
-    struct kl_loop *loop;          /* constant, as the next two */
+    struct kl_live_client *client; /* event loop only; NULL if the client has closed */
+    struct kl_loop *loop;          /* constant, as are the next two fields */
     struct kl_live *live;
     unsigned n_questions;
     int64_t id, seq;
-    int64_t stream_seq;     /* in a cluster, STREAM rows have a cursor of their own */
-    int64_t answered_ns;    /* when `answered` was set; every earlier change is visible from then on */
-    bool answered;          /* by every writer */
-    _Atomic unsigned asked; /* writers that have not answered, and who asks them */
+    int64_t stream_seq;  /* in a cluster, STREAM rows have a separate cursor */
+    int64_t answered_ns; /* time at which `replied` was set; every earlier change is visible from then on */
+    bool answered;       /* all writer threads have replied */
+    /* number of writer threads that have not replied, plus one until all calls have been posted */
+    _Atomic unsigned asked;
     struct kl_task reply;
-    struct question questions[]; /* to each writer */
+    struct question questions[]; /* one call for each writer thread */
 };
 
 /* Returns true if the subscription has sent everything that was committed before the request `y`. */
@@ -46,6 +48,7 @@ static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y
     return s->state == KL_LIVE__LIVE || (s->rest == NULL && s->cursor >= seq);
 }
 
+/* Returns true if all writer threads have replied and every subscription of the client has sent its changes. */
 static bool is_done(const struct kl_live__sync *y) {
     const struct kl_live__map *subs = &y->client->subs;
     struct kl_live__map_link *s = NULL;
@@ -77,7 +80,7 @@ void kl_live__syncs_drop(struct kl_live_client *c) {
     }
 }
 
-/* ---- asking the writers ---- */
+/* ---- calling the writer threads ---- */
 
 static void run_reply(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
@@ -131,8 +134,8 @@ static bool reads_stream(const struct kl_live_client *c) {
 
 static void start(struct kl_task *t);
 
-/* Waits for the leader's STREAM rows, in the query pool of a follower. After a timeout it starts again on the loop,
- * which knows whether the client is still connected. */
+/* Waits in the query pool of a follower for the leader's STREAM rows. After a timeout, restarts the request on the
+ * event loop, which can check whether the client is still connected. */
 static void wait_for_streams(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
     if (kl_engine_wait_for_streams(y->live->engine)) {
@@ -143,7 +146,7 @@ static void wait_for_streams(struct kl_task *t) {
     }
 }
 
-/* Queries the writers, after waiting for STREAM rows if necessary. Runs on the loop. */
+/* Calls the writer threads, after waiting for STREAM rows if necessary. Runs on the event loop. */
 static void start(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
     struct kl_engine *e = y->live->engine;

@@ -1,26 +1,27 @@
-/* Sync points: a place between two commits of a partition, at which a subscription joins its group or takes a new
- * snapshot to go on from storage.
+/* A sync point is a position between two commits of a partition. At a sync point, a subscription joins its group or
+ * takes a new snapshot in order to catch up from storage.
  *
- *     loop: post --> writer: add to the group, take a _seq and a snapshot --> loop: done
+ *     event loop: post --> writer thread: join the group, take a _seq and a snapshot --> event loop: done
  *
- * The writer handles the call between two batches of commits, and its reply goes through the same mailbox as its change
- * batches: a batch before the reply is in the snapshot, a batch after it is not.
+ * The writer thread handles the call between two commit batches, and its reply uses the same mailbox as its change
+ * batches. The snapshot therefore includes every batch that arrives before the reply, and none that arrives after it.
  *
- * The writer counts the members of a group. When nobody on the loop holds the group any more, the loop tells the writer
- * how many have left, and frees the group once the writer agrees that no member is on its way. */
+ * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
+ * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
 #include "live/registry.h"
 
 #include <stdlib.h>
 
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
     enum kl_rc rc = l->over ? KL_E_SHUTTING_DOWN : kl_engine_call(l->engine, call);
-    if (rc == KL_E_OVERLOADED) { /* at most one a subscription or group, so these calls are bounded */
+    if (rc == KL_E_OVERLOADED) {
+        /* bypassing the limit is safe, because there is at most one call per subscription or group */
         kl_engine_call_always(l->engine, call);
     }
     return rc != KL_E_SHUTTING_DOWN;
 }
 
-/* ---- leaving the writer ---- */
+/* ---- unregistering a group ---- */
 
 struct leave_call {
     struct kl_shard_call call;
@@ -54,9 +55,10 @@ static void run_left(struct kl_task *t) {
     free(c);
 }
 
+/* Reports to the writer thread how many members have left an unused group, so that the writer can unregister it. */
 static void leave_writer(struct kl_live__group *g) {
     if (g->left == 0) {
-        return; /* a member that joined at the writer is on its way here, and holds the group then */
+        return; /* a member has joined at the writer thread, and will hold the group when its reply arrives */
     }
     struct leave_call *c = kl_xcalloc(1, sizeof(*c));
     c->call.shard = kl_live__query_shard(g->hub->live, g->query);
@@ -66,12 +68,12 @@ static void leave_writer(struct kl_live__group *g) {
     c->left = g->left;
     g->left = 0;
     g->leaving = true;
-    if (!kl_live__post(g->hub->live, &c->call)) { /* the registry frees the group */
+    if (!kl_live__post(g->hub->live, &c->call)) { /* the engine has stopped; the registry frees the group */
         free(c);
     }
 }
 
-/* ---- on the writer ---- */
+/* ---- on the writer thread ---- */
 
 static bool is_altered(const struct kl_cat *cat, const struct kl_table *had) {
     const struct kl_table *t = kl_cat_table_by_id(cat, had->id);
@@ -92,6 +94,8 @@ static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
     return stale;
 }
 
+/* Executes a sync point on the writer thread: checks that the plan is current, joins the group, takes the _seq boundary
+ * and any snapshot, and posts the reply. */
 static void run_sync_point(struct kl_shard_call *call) {
     struct kl_live__sync_point *p = KL_CONTAINER_OF(call, struct kl_live__sync_point, call);
     struct kl_live *l = p->hub->live;
@@ -115,8 +119,10 @@ static void run_sync_point(struct kl_shard_call *call) {
     kl_loop_post(p->hub->loop, &p->reply);
 }
 
-/* ---- on the loop ---- */
+/* ---- on the event loop ---- */
 
+/* Handles the writer thread's reply: adds the subscription to the group that it has joined, calls `done`, and frees the
+ * sync point. */
 static void run_reply(struct kl_task *t) {
     struct kl_live__sync_point *p = KL_CONTAINER_OF(t, struct kl_live__sync_point, reply);
     struct kl_live__hub *h = p->hub;
@@ -156,7 +162,8 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
     p->done = done;
     kl_live__group_hold(p->group);
     s->tasks++;
-    if (!kl_live__post(h->live, &p->call)) { /* the subscription waits until its client is closed */
+    if (!kl_live__post(h->live, &p->call)) {
+        /* the engine has stopped, so the subscription waits until its client is closed */
         s->tasks--;
         kl_live__group_unhold(p->group);
         kl_sets_unref(p->sets);

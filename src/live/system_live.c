@@ -1,8 +1,9 @@
-/* Live queries seen from outside: system.live, KILL LIVE QUERY, and what a changed user may not keep. Any thread.
+/* Administration of live queries: system.live, KILL LIVE QUERY, and ending the subscriptions of changed users. The
+ * entry points may be called on any thread.
  *
- * A loop changes its lists of clients and subscriptions under its hub's lock, so whoever holds the lock may read
- * them. A listing holds it for some hundred subscriptions at a time. Only the loop ends a subscription; others post
- * a request. */
+ * An event loop modifies its lists of clients and subscriptions under its hub's lock, so any thread that holds the lock
+ * may read them. A listing holds the lock for a few hundred subscriptions at a time. Only the event loop ends a
+ * subscription; other threads post a request. */
 #include "live/internal.h"
 
 #include <stdio.h>
@@ -15,7 +16,7 @@ static const char *state_name(int state) {
     return state == KL_LIVE__LIVE ? "active" : state == KL_LIVE__BEHIND ? "catching_up" : "loading";
 }
 
-/* <user>-<connection>-<subscription> */
+/* Writes the subscription's live_id, which has the form <user>-<connection>-<subscription>. */
 static void put_live_id(struct kl_buf *b, const struct kl_live__sub *s) {
     kl_buf_slice(b, kl_live__client_user(s->client));
     kl_buf_printf(b, "-%llu-", (unsigned long long)s->client->id);
@@ -40,7 +41,7 @@ struct visitor {
     struct kl_buf id, opts, query, wrapped;
 };
 
-/* The table that the query reads, or the first of several. */
+/* Returns the table that the query reads, or the first one if it reads several. */
 static const struct kl_table *first_table(const struct kl_plan *p) {
     p = p->live != NULL ? p : p->query;
     return kl_plan_next_table(p, &(size_t){0});
@@ -48,6 +49,7 @@ static const struct kl_table *first_table(const struct kl_plan *p) {
 
 static int64_t wall_us(const struct kl_live_client *c, uint32_t cs) { return c->hub->live->started_us + cs * 10000LL; }
 
+/* Builds the system.live row for a subscription and passes it to the visitor. The caller holds the hub's lock. */
 static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
     const struct kl_live_client *c = s->client;
     const struct kl_table *t = first_table(s->group->query->plan);
@@ -94,8 +96,8 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
     return v->visit(v->ctx, vals);
 }
 
-/* Visits subscriptions of clients after *id, until there were enough. *id becomes that of the last client; 0: there are
- * no more. */
+/* Visits the subscriptions of the clients whose ids are greater than *id, and stops after about ROWS_AT_A_TIME rows.
+ * Sets *id to the last client visited, or to 0 if none remain. */
 static enum kl_rc visit_some(struct kl_live__hub *h, uint64_t *id, struct visitor *v) {
     enum kl_rc rc = KL_OK;
     size_t n = 0;
@@ -176,7 +178,8 @@ static void run_end(struct kl_task *t) {
     free(r);
 }
 
-/* Under h->lock. id.ptr NULL: all subscriptions of the client. */
+/* Posts a request to end subscription `id` of a client, or all its subscriptions if id.ptr is NULL. The caller holds
+ * h->lock. */
 static void post_end(struct kl_live__hub *h, uint64_t client, struct kl_slice id, const char *code, const char *text) {
     struct end_request *r = kl_xcalloc(1, sizeof(*r) + id.len);
     r->task.run = run_end;
@@ -194,6 +197,8 @@ static void post_end(struct kl_live__hub *h, uint64_t client, struct kl_slice id
 
 /* ---- KILL LIVE QUERY ---- */
 
+/* Searches one hub for the subscription with this live_id, and posts a request to end it. Returns false if the hub has
+ * no such subscription. */
 static bool kill_on(struct kl_live__hub *h, struct kl_slice live_id) {
     struct kl_buf b;
     bool found = false;

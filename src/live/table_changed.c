@@ -1,13 +1,14 @@
-/* Altered and dropped tables. On each writer, after the catalog has published the change and before any later change of
- * the table's rows.
+/* Handles altered and dropped tables. Runs on every writer thread, after the catalog has published the change and
+ * before any later change to the table's rows.
  *
- * Plans are bound to one version of a table. The writer ends the groups of older versions, and the loops bind their
- * queries again (kl_live__sub_table_altered). Re-run queries find out when they run. */
+ * A plan is bound to one version of a table. The writer thread unregisters the groups of older versions, and the event
+ * loops bind their queries again (kl_live__sub_table_altered). Re-run queries are invalidated, and detect the new
+ * version when they run. */
 #include "live/registry.h"
 
 #include <stdio.h>
 
-/* table 0: of every table. */
+/* Invalidates the re-run queries that watch `table`, or all re-run queries if `table` is 0. */
 static void invalidate_table(struct kl_live__registry *r, uint32_t table) {
     for (struct kl_live__map_link *at = kl_live__map_next(&r->parts, NULL); at != NULL;
          at = kl_live__map_next(&r->parts, at)) {
@@ -30,7 +31,8 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
         kl_live__forget_history(r, table_id);
     }
     kl_live__batches_begin(r);
-    /* The id may be that of a view, and no partition tells which queries read a view. */
+    /* The id may belong to a view. The registry does not record which queries read a view, so all re-run queries are
+     * invalidated in that case. */
     invalidate_table(r, table == NULL || table->type == KL_TABLE_VIEW ? 0 : table_id);
     kl_live__registry_find_table(r, table_id);
     for (size_t i = 0; i < r->n_matches; i++) {
@@ -38,7 +40,7 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
         const struct kl_plan *plan = g->query->plan;
         const struct kl_table *had = g->subquery > 0 ? plan->subqueries[g->subquery - 1]->table : plan->table;
         if (g->part == NULL || (table != NULL && had->version == table->version)) {
-            continue; /* a watcher has gone with its group */
+            continue; /* the entry is up to date, or is a watcher that was removed with its group */
         }
         if (table == NULL && had->id == plan->table->id) {
             snprintf(text, sizeof(text), "Table %.*s was dropped", KL_FMT(had->qualified));

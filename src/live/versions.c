@@ -1,4 +1,4 @@
-/* Both versions of a changed row, as values. On the writer. */
+/* Decodes the old and new versions of a changed row into values. Runs on the writer thread. */
 #include "live/internal.h"
 
 static struct kl_val *decode_row(struct kl_arena *arena, const struct kl_table *t, struct kl_slice bytes, int64_t seq) {

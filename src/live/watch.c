@@ -1,25 +1,26 @@
-/* Finds the re-run queries that a change concerns. On the writer.
+/* Finds the re-run queries that a change affects. Everything here runs on the writer thread.
  *
- * A watch stands here with the reads of its query's last run (sql/exec/reads.h):
+ * Each watch is indexed by the reads of its query's latest run (sql/exec/reads.h):
  *
- *     partition --> shapes       the columns that reads look at: few, since queries differ mostly in their values
- *     (shape, key) --> bucket    in one hash map for all partitions
- *     bucket --> intervals       over the range column, each of a watch
+ *     partition --> column sets       the columns that reads constrain; few, because queries differ mostly in values
+ *     (column set, key) --> bucket    in one hash map for all partitions
+ *     bucket --> intervals            over the range column; each interval belongs to a watch
  *
- * So each version of a changed row costs one lookup a shape, however many queries wait for other rows.
+ * Each version of a changed row therefore costs one lookup per column set, regardless of how many queries watch other
+ * rows.
  *
- * A run may read what the one before did not, and the writer learns of that only afterwards. A commit in between would
- * be missed. So if the partition has had any since the run began, the query runs once more; that run mostly reads the
- * same rows, which are watched by then. */
+ * A run may read rows that the previous run did not, and the writer thread learns of them only afterwards, so a commit
+ * in between could be missed. If the partition has had any commit since the run started, the query therefore runs once
+ * more. That run usually reads the same rows, which are watched by then. */
 #include "live/registry.h"
 
 struct kl_live__shape {
     struct kl_read_shape shape;
     size_t n_buckets;
-    struct kl_live__shape *next; /* of the partition */
+    struct kl_live__shape *next; /* next column set of the same partition */
 };
 struct bucket {
-    struct kl_live__map_link link; /* in registry->buckets */
+    struct kl_live__map_link link; /* entry in registry->buckets */
     struct kl_live__shape *shape;
     uint64_t key;
     struct kl_intervals watches;
@@ -41,7 +42,8 @@ static struct bucket *find_bucket(const struct kl_live__registry *r, const struc
     return NULL;
 }
 
-/* Where the shape stands in the partition's list; at its end if it is not there. */
+/* Returns the link that points to a column set in the partition's list, or the final NULL link if the set is not
+ * there. */
 static struct kl_live__shape **find_shape(struct kl_live__partition *p, const struct kl_read_shape *shape) {
     struct kl_live__shape **at = &p->shapes;
     while (*at != NULL && memcmp(&(*at)->shape, shape, sizeof(*shape)) != 0) {
@@ -50,7 +52,7 @@ static struct kl_live__shape **find_shape(struct kl_live__partition *p, const st
     return at;
 }
 
-/* ---- placing reads ---- */
+/* ---- indexing reads ---- */
 
 static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
     struct kl_live__shape **s = find_shape(w->part, &x->shape);
@@ -84,7 +86,7 @@ static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, c
     }
 }
 
-/* Calls `change` for the reads of a that b does not have. */
+/* Calls `change` for each read that is in `a` but not in `b`. Both lists must be sorted. */
 static void for_others(struct kl_live__registry *r, struct kl_live__watch *w, struct kl_live__reads a,
     struct kl_live__reads b,
     void (*change)(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x)) {
@@ -147,13 +149,15 @@ static void tell_bucket(struct kl_live__registry *r, const struct kl_live__shape
     }
 }
 
-/* False: the change cannot be compared with this shape. */
+/* Notifies the watches of one column set whose reads cover either version of the row. Returns false if the change
+ * cannot be compared with this column set. */
 static bool match_shape(struct kl_live__registry *r, const struct kl_live__shape *s, struct kl_live__versions *v) {
     if (s->shape.n_cols == 0 && s->shape.range_col == KL_READ_NO_RANGE) {
         tell_bucket(r, s, &(struct kl_live__row){0});
         return true;
     }
-    if (s->shape.version != v->change->table->version) { /* until its queries are bound again */
+    if (s->shape.version != v->change->table->version) {
+        /* the table was altered, and the watching queries have not been bound again yet */
         return false;
     }
     kl_live__decode_versions(&r->arena, v, v->change->table);
@@ -172,7 +176,7 @@ void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partiti
         p->changed_ns = r->committed_ns;
         p->n_told = 0;
     }
-    if (p->n_told == p->n_watches) { /* the further rows of a large commit */
+    if (p->n_told == p->n_watches) { /* all watches have already been notified of this commit */
         return;
     }
     bool compared = v->change->op != KL_CHANGE_MANY;
