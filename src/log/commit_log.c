@@ -1,16 +1,17 @@
-/* Commits and the state record of a shard, which travels in the same write as the rows: after a crash it is never older
- * or newer than they are. */
+/* Commits, and the state record of each shard. The record is part of the same atomic write as the rows, so the two are
+ * always consistent after a crash. */
 #include "log/internal.h"
 
 #include <stdlib.h>
 
-#define MAX_SHARDS 1026 /* of users, and two */
+#define MAX_SHARDS 1026 /* up to 1,024 user shards and two others */
 
 struct kl_commit_log {
     struct kl_store *store;
     bool sync;
-    uint64_t commits[MAX_SHARDS]; /* of each shard; its caller's */
-    int64_t applied_seq;          /* of the record `applied`: who applies a log is one thread */
+    /* number of commits per shard; each element is accessed only by the thread that commits to that shard */
+    uint64_t commits[MAX_SHARDS];
+    int64_t applied_seq; /* last _seq in the `applied` record; only one thread applies a log, so it needs no lock */
 };
 
 struct kl_commit_log *kl_commit_log_new(struct kl_store *s, bool sync) {
@@ -70,7 +71,7 @@ enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct k
                : KL_OK;
 }
 
-/* ---- a log of others ---- */
+/* ---- applying a replicated log ---- */
 
 static const char applied_key[] = {KL_META_APPLIED};
 
@@ -103,7 +104,8 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
             kl_batch_op(commits[i].batch, k, &op);
             KL_TRY(kl_entry_add(&w, &op, err));
             if (w.place_len > 0 && ((uint8_t)w.place[0] << 8 | (uint8_t)w.place[1]) != commits[i].shard) {
-                /* A place is written without its shard: the other servers would store another key. */
+                /* Entries store key prefixes without the shard, so the other nodes would reconstruct a different
+                 * key. */
                 return kl_fail(err, KL_E_INTERNAL, "a commit of shard %u has a key of another one", commits[i].shard);
             }
         }
@@ -158,7 +160,7 @@ enum kl_rc kl_commit_log_durable(struct kl_store *s, struct kl_position *ret, st
     return read_applied(s, true, ret, &last_seq, err);
 }
 
-/* ---- the moment of a snapshot ---- */
+/* ---- highest _seq in a snapshot ---- */
 
 enum kl_rc kl_commit_log_last_seq(
     struct kl_store *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err) {
@@ -186,7 +188,7 @@ enum kl_rc kl_commit_log_applied_seq(struct kl_store *s, struct kl_snapshot *sna
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* ---- at a start ---- */
+/* ---- recovery at startup ---- */
 
 enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_t *ret_last_seq, struct kl_err *err) {
     char key[3];

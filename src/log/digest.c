@@ -1,18 +1,20 @@
-/* A hash of all that commits have put into a store: XXH3 of 128 bits over the families in their order, and of each
+/* Computes a hash of all committed data in a store. It is a 128-bit XXH3 over the column families in order, with this
+ * input for every key:
  *
- *     for every key:  family u8 | length of the key u32 | length of the value u32 | key | value
+ *     family u8 | key length u32 | value length u32 | key | value
  *
- * Records that say how far a log has come are left out: they depend on the server, not on its data. */
+ * Records that track log progress are excluded, because they differ between servers that have the same data. */
 #include "log/log.h"
 
 #include <xxhash.h>
 
-#define LOOK_BYTES ((size_t)1 << 20) /* between two looks at the time */
+#define LOOK_BYTES ((size_t)1 << 20) /* bytes hashed between checks for timeout and cancellation */
 
 bool kl_record_is_local(struct kl_slice key) {
     return key.len > 0 && (key.ptr[0] == KL_META_SHARD || key.ptr[0] == KL_META_APPLIED);
 }
 
+/* Adds all keys and values of one column family to the hash, except for records that are local to this server. */
 static enum kl_rc hash_family(
     XXH3_state_t *h, struct kl_iter *it, enum kl_cf cf, const struct kl_until *until, struct kl_err *err) {
     size_t bytes = 0;

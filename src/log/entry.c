@@ -1,15 +1,16 @@
-/* A commit as bytes that mean the same everywhere: entry, version 1.
+/* Log entries: a serialization of commits that is independent of the server. Format, version 1:
  *
- *   entry     u8 version | section, ...                        one a shard; all of them happen, or none
+ *   entry     u8 version | section, ...                        one section per shard; applied atomically
  *   section   u16 shard | i64 last _seq | u64 number | i64 microseconds | u32 length | operation, ...
- *   operation u8: kind in the high half, family in the low one
- *     0x00    PLACE   u8 kind of scope | s user | u32 id       table or index of what follows; 0: the whole scope
- *     0x1f    PUT     s rest of the key | s value
- *     0x2f    DELETE  s rest of the key
- *     0x3f    RANGE   s from | s to                            rests; `to` excluded, empty: to the end of the place
+ *   operation u8: kind in the high four bits, column family (f) in the low four bits
+ *     0x00    PREFIX  u8 scope kind | s user | u32 id          table or index of the next keys; id 0: whole scope
+ *     0x1f    PUT     s key suffix | s value
+ *     0x2f    DELETE  s key suffix
+ *     0x3f    RANGE   s from | s to                            suffixes; `to` is exclusive, empty: end of the prefix
  *
- * Integers are little-endian, `s` is a LEB128 length and bytes. The rest of a key is what follows its place; keys of
- * meta and log have none, and are whole. The state of a shard is the section's head, and no operation. */
+ * Integers are little-endian, and `s` is a LEB128 length followed by that many bytes. A key suffix is the part of the
+ * key after the current prefix. Keys in the meta and log column families have no prefix, and are stored in full. A
+ * shard's state is stored in the section header, not as an operation. */
 #include "log/internal.h"
 
 #define VERSION 1
@@ -18,7 +19,7 @@
 
 static bool has_place(enum kl_cf cf) { return cf != KL_CF_META && cf != KL_CF_LOG; }
 
-/* ---- out ---- */
+/* ---- writing ---- */
 
 void kl_entry_begin(struct kl_entry_writer *w, struct kl_buf *out) {
     *w = (struct kl_entry_writer){.out = out};
@@ -52,7 +53,8 @@ enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__sta
     return KL_OK;
 }
 
-/* Bytes of the key that say where: scope and id, or of a range the scope alone. KL_E_CORRUPT. */
+/* Parses the prefix of an operation's key and gets its length. The prefix is the scope and id, or only the scope for a
+ * range deletion that starts at a scope. Returns KL_E_CORRUPT if the key is malformed. */
 static enum kl_rc split_key(const struct kl_op *op, size_t *ret_place, struct kl_scope *ret_scope, uint32_t *ret_id) {
     struct kl_slice rest;
     size_t scope = op->key.len >= 4 ? 4 + (size_t)(uint8_t)op->key.ptr[3] : SIZE_MAX;
@@ -85,7 +87,8 @@ static void put_place(struct kl_entry_writer *w, struct kl_slice place, const st
     kl_buf_le32(w->out, id);
 }
 
-/* What follows the place in a range's end. False: the range goes beyond it. */
+/* Sets *ret to the suffix of a range's end key, which is empty if the range extends to the end of the prefix. Returns
+ * false if the range does not end within the prefix. */
 static bool end_of_range(struct kl_slice place, struct kl_slice to, struct kl_slice *ret) {
     struct kl_key next = {.len = (uint16_t)place.len};
     memcpy(next.data, place.ptr, place.len);
@@ -131,7 +134,7 @@ enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err) {
     return w->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a commit is too large for the log") : KL_OK;
 }
 
-/* ---- in ---- */
+/* ---- reading ---- */
 
 static enum kl_rc fail_damaged(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "an entry of the log is damaged");
@@ -192,7 +195,7 @@ enum kl_rc kl_entry_op(struct kl_entry *e, struct kl_op *ret, struct kl_err *err
     return KL_E_END;
 }
 
-/* ---- into a batch ---- */
+/* ---- applying to a batch ---- */
 
 static bool put_key(const struct kl_entry *e, struct kl_slice rest, struct kl_key *ret) {
     if (e->id != 0) {

@@ -1,4 +1,4 @@
-/* The record of a cluster's format: format_record.h. */
+/* Reads and writes the record that stores a cluster's format version; see format_record.h. */
 #include "log/format_record.h"
 
 static const char key[] = {KL_META_FORMAT};
@@ -33,7 +33,8 @@ enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err) 
     return rc;
 }
 
-/* A member without the record has yet to hear of its cluster: every program understands the first format. */
+/* A node without the record has not received its cluster's data yet, and uses the first format, which every version
+ * supports. */
 enum kl_rc kl_format_load(struct kl_store *s, bool clustered, struct kl_err *err) {
     unsigned format = KL_FORMAT_FIRST;
     enum kl_rc rc = kl_format_get(s, &format, err);

@@ -1,20 +1,25 @@
-/* The record of a cluster's format (base/format.h). Its form never changes: every program has to read it.
+/* The record that stores the format version of a cluster (base/format.h). Its encoding must never change, because every
+ * version of the server has to read it.
  *
  *   format, key KL_META_FORMAT:   u16 le
  *
- * The first leader writes it, CLUSTER UPGRADE raises it. A single server has none. */
+ * The first leader writes the record, and CLUSTER UPGRADE raises the version. A standalone server has no such
+ * record. */
 #ifndef KL_LOG_FORMAT_RECORD_H
 #define KL_LOG_FORMAT_RECORD_H
 
 #include "base/format.h"
 #include "log/log.h"
 
+/* Adds a write of the format record to the batch. */
 void kl_format_put(struct kl_batch *b, unsigned format);
-/* KL_E_UNSUPPORTED: this program does not know that format. KL_E_CORRUPT. */
+/* Decodes a format record. Returns KL_E_UNSUPPORTED if the format is newer than this server supports, and KL_E_CORRUPT
+ * if the record is malformed. */
 enum kl_rc kl_format_decode(struct kl_slice record, unsigned *ret, struct kl_err *err);
-/* The same of the store's record. KL_E_NOT_FOUND: it has none. */
+/* Reads and decodes the store's format record. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err);
-/* At a start, before anything else is read: puts the store's format in use. */
+/* Selects the format that this process writes: the stored one in a cluster, and the newest one otherwise. Call it at
+ * startup, before reading anything else. */
 enum kl_rc kl_format_load(struct kl_store *s, bool clustered, struct kl_err *err);
 
 #endif

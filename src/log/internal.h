@@ -1,18 +1,20 @@
-/* What the files of this folder share. */
+/* Declarations shared by the files in src/log. */
 #ifndef KL_LOG_INTERNAL_H
 #define KL_LOG_INTERNAL_H
 
 #include "log/log.h"
 
-/* The state record of a shard: log.h. */
+/* The decoded state record of a shard; log.h describes the encoding. */
 struct kl__state {
     uint16_t shard;
     int64_t last_seq;
-    uint64_t number; /* commits so far */
-    int64_t time_us; /* 0: an older version wrote it */
+    uint64_t number; /* number of commits of the shard so far */
+    int64_t time_us; /* commit time in microseconds since 1970, or 0 if an older version wrote the record */
 };
-/* Ends the section under way. KL_E_TOO_LARGE. */
+/* Finishes the current section of an entry by writing the shard's state into its header. Returns KL_E_TOO_LARGE if the
+ * section does not fit. */
 enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__state *s, struct kl_err *err);
+/* Decodes the key and value of a shard's state record. Returns KL_E_CORRUPT if they are malformed. */
 enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct kl__state *ret, struct kl_err *err);
 
 #endif

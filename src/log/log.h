@@ -1,22 +1,24 @@
-/* The one door to the store for everything that changes, and the kinds of records that go through it.
+/* The commit path for all changes to the store, and the kinds of records in the meta column family.
  *
- * A commit is one synced write for all the shards that it has a batch of. Batches are physical: rows, not statements.
- * Each shard's part ends with the shard's state, whose record says when the commit was made.
+ * A commit is one synced write that covers a batch for each participating shard. Batches are physical: they contain
+ * rows, not statements. Each shard's batch ends with the shard's state record, which includes the commit time.
  *
- *   shard, key 07 shard u16 be:  u8 version 1 | last _seq i64 | commits so far u64 | microseconds since 1970 i64
+ *   shard, key 07 shard u16 be:  u8 version 1 | last _seq i64 | number of commits u64 | microseconds since 1970 i64
  *
- * A server that applies the log of others, or of a cluster, has one record for all shards in their place:
+ * A server that applies the log of another server or of a cluster instead keeps one record for all shards:
  *
  *   applied, key 17:             u8 version 1 | index u64 | term u64 | last _seq i64
  *
- * Integers are little-endian. Records of older versions end before the time. */
+ * Key prefixes are hexadecimal, and integers in values are little-endian. State records written by older versions have
+ * no commit time. */
 #ifndef KL_LOG_H
 #define KL_LOG_H
 
 #include "cluster/cluster.h"
 #include "store/store.h"
 
-/* First byte of every key in the meta family: who owns the rest of the key and the value. kinds.def lists them. */
+/* The first byte of every key in the meta column family, which determines the format of the rest of the key and of the
+ * value. kinds.def lists the kinds. */
 enum kl_meta_kind {
 #define KL_KIND(name, number, memory) KL_META_##name = number,
 #include "log/kinds.def"
@@ -25,86 +27,105 @@ enum kl_meta_kind {
 
 /* ---- commits ---- */
 struct kl_commit_log;
+/* Creates a commit log for the store. If `sync` is set, commits are synced to disk. The caller frees it with
+ * kl_commit_log_free. */
 struct kl_commit_log *kl_commit_log_new(struct kl_store *s, bool sync);
+/* Frees the commit log, but not its store. Accepts NULL. */
 void kl_commit_log_free(struct kl_commit_log *l);
 
-/* What the last commit of a shard left, 0 when there is none. Before its first commit. */
+/* Loads the state of a shard and sets *ret_last_seq to its highest committed _seq, or to 0 if there is none. Call it
+ * before the shard's first commit. */
 enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_t *ret_last_seq, struct kl_err *err);
 
-/* A shard's part of a commit: the operations, and the state that goes with them in the same atomic write. */
+/* One shard's part of a commit: its operations, and the state that is stored in the same atomic write. */
 struct kl_commit {
     uint16_t shard;
     struct kl_batch *batch;
-    int64_t last_seq; /* highest _seq handed out */
+    int64_t last_seq; /* highest _seq assigned so far */
 };
-/* All or nothing; with sync everything is on disk when it returns KL_OK. Blocks. One caller a shard. */
+/* Adds each shard's state record to its batch and commits all batches atomically. Blocks until the write is done; if
+ * the log syncs, KL_OK means that it is durable. Only one thread at a time may commit to a given shard. */
 enum kl_rc kl_commit_log_commit(struct kl_commit_log *l, const struct kl_commit *commits, size_t n, struct kl_err *err);
 
-/* The same for what stands there in a log that this server follows. */
+/* Commits the batches of the entry at position `at` of a log that this server follows, and atomically records that
+ * position as applied. After a failure, the batches are unchanged. */
 enum kl_rc kl_commit_log_apply(struct kl_commit_log *l, const struct kl_position *at, const struct kl_commit *commits,
     size_t n, struct kl_err *err);
-/* Commits as an entry (below) for the log of a cluster, which numbers them itself. KL_E_TOO_LARGE. */
+/* Appends the commits to `out` as one entry for a cluster's log. The commit numbers are 0, because that log numbers its
+ * entries itself. Returns KL_E_TOO_LARGE if the entry does not fit. */
 enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct kl_buf *out, struct kl_err *err);
-/* The last one that was applied. KL_E_NOT_FOUND: the store follows no log. */
+/* Gets the position of the last applied entry. Returns KL_E_NOT_FOUND if the store has not applied any log. */
 enum kl_rc kl_commit_log_applied(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
-/* The same after a crash: all up to there is on the disk. */
+/* Works like kl_commit_log_applied, but gets the last position that is on disk and would survive a crash. */
 enum kl_rc kl_commit_log_durable(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
-/* The highest _seq that a snapshot has of a shard; 0: none. Later commits of the shard have only higher ones. */
+/* Gets the highest _seq of a shard as of a snapshot, or 0 if there is none. Later commits of the shard contain only
+ * higher values. */
 enum kl_rc kl_commit_log_last_seq(
     struct kl_store *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err);
-/* The same of a store that follows a log, where one number is for all shards. */
+/* Works like kl_commit_log_last_seq for a store that follows a log, which keeps one value for all shards. */
 enum kl_rc kl_commit_log_applied_seq(struct kl_store *s, struct kl_snapshot *snap, int64_t *ret, struct kl_err *err);
-/* A checkpoint of a store that follows a log (kl_store_checkpoint), and the last entry that is in it. */
+/* Creates a checkpoint (kl_store_checkpoint) of a store that follows a log, and sets *ret to the position of the last
+ * entry that it includes. */
 enum kl_rc kl_commit_log_checkpoint(struct kl_store *s, const char *path, struct kl_position *ret, struct kl_err *err);
 
-/* Appends 32 hex digits, the same for all stores that have applied the same commits. Reads everything. snap: NULL where
- * nobody writes. until may be NULL. */
+/* Hashes the entire store and appends 32 hex digits to `out`. Stores that have applied the same commits have the same
+ * digest. `snap` may be NULL if there are no concurrent writes, and `until` may be NULL. */
 enum kl_rc kl_log_digest(
     struct kl_store *s, struct kl_snapshot *snap, const struct kl_until *until, struct kl_buf *out, struct kl_err *err);
 
-/* ---- entries: commits as bytes, for whoever reads the log (entry.c has the format) ---- */
-/* Made of a commit's operations, in their order. */
+/* ---- entries: serialized commits for readers of the log (entry.c describes the format) ---- */
+/* Builds an entry from the operations of a commit, which are added in order. */
 struct kl_entry_writer {
     struct kl_buf *out;
-    size_t section; /* where the one under way begins; 0: there is none */
+    size_t section; /* offset of the current section in `out`, or 0 if no section is open */
     char place[KL_KEY_PREFIX_MAX];
     size_t place_len;
 };
-void kl_entry_begin(struct kl_entry_writer *w, struct kl_buf *out); /* appends to it */
+void kl_entry_begin(struct kl_entry_writer *w, struct kl_buf *out); /* Starts an entry at the end of `out`. */
+/* Adds an operation to the entry. A write of a shard's state record ends the current section instead. Returns
+ * KL_E_CORRUPT if the key is malformed. */
 enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struct kl_err *err);
-/* KL_E_TOO_LARGE; KL_E_CORRUPT: the operations were no commits of this log. */
+/* Finishes the entry. Returns KL_E_TOO_LARGE if it does not fit, and KL_E_CORRUPT if the operations did not end with a
+ * shard's state record. */
 enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err);
 
-/* Read section by section, operation by operation; all borrows the entry's bytes. KL_E_CORRUPT. */
+/* A cursor over the sections and operations of an entry. All results borrow the entry's bytes. The functions below
+ * return KL_E_CORRUPT if the entry is malformed. */
 struct kl_entry {
-    /* of the section */
+    /* Header of the current section. */
     uint16_t shard;
     int64_t last_seq;
-    uint64_t number; /* of the commit in its shard: one more than the last; 0: it has none */
-    int64_t time_us; /* when it was made */
-    /* of the operation, unless its family is meta or log */
+    uint64_t number; /* consecutive commit number within the shard, or 0 if the commit is not numbered */
+    int64_t time_us; /* commit time in microseconds since 1970 */
+    /* Key prefix of the current operation, unless its column family is meta or log. */
     struct kl_scope scope;
-    uint32_t id; /* table or index; 0: a RANGE of all that the scope has */
+    uint32_t id; /* table or index id, or 0 for a range deletion that covers the whole scope */
     struct kl_reader sections, ops;
 };
-enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err); /* KL_E_UNSUPPORTED */
-enum kl_rc kl_entry_section(struct kl_entry *e, struct kl_err *err);                       /* the next one; KL_E_END */
-/* The same. ret->key: what follows the place. A RANGE without `value` goes to the place's end. */
+/* Starts reading an entry. Returns KL_E_UNSUPPORTED if a newer version wrote it. */
+enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err);
+/* Advances to the next section. Returns KL_E_END after the last one. */
+enum kl_rc kl_entry_section(struct kl_entry *e, struct kl_err *err);
+/* Reads the next operation of the section, or returns KL_E_END. ret->key excludes the prefix given by e->scope and
+ * e->id. A range deletion with an empty `value` extends to the end of that prefix. */
 enum kl_rc kl_entry_op(struct kl_entry *e, struct kl_op *ret, struct kl_err *err);
-/* The operation that was read last, as it was in the commit. */
+/* Adds the operation that was read last to a batch, with its full key restored. */
 enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, struct kl_batch *b, struct kl_err *err);
 
-/* ---- records of the meta family ---- */
-/* All records of a kind, in the order of their keys; snap: NULL for the latest. */
+/* ---- records in the meta column family ---- */
+/* Creates an iterator over all records of a kind, in key order. `snap` is NULL for the latest state. The caller frees
+ * the iterator. */
 struct kl_iter *kl_record_iter(struct kl_store *s, enum kl_meta_kind kind, struct kl_snapshot *snap);
-bool kl_record_is_local(struct kl_slice key); /* it says how far this server is, and is in no entry */
-/* Key of a record about a table in the meta family: kind u8 | table id u32 be. */
+/* Returns true if a meta key tracks this server's own progress, and so is never an operation in an entry. */
+bool kl_record_is_local(struct kl_slice key);
+/* Size of the key of a per-table record in the meta column family: kind u8 | table id u32 be. */
 #define KL_TABLE_KEY_BYTES 5
+/* Writes the key of a per-table record to `key` and returns a slice of it. */
 struct kl_slice kl_table_key(enum kl_meta_kind kind, uint32_t table, char key[KL_TABLE_KEY_BYTES]);
 
-/* The greatest _seq that can be true. Generated ones come from a clock; the last sixteenth of their range, which begins
- * in 2089, is kept free for the numbers of transactions, and so that the generator can always go on from the highest
- * that it has seen. A larger one is damaged, wherever it was read. */
+/* The greatest valid _seq; a larger value in any input indicates corruption. _seq values are derived from the clock.
+ * The last sixteenth of their range, which begins in 2089, is reserved for the provisional values of transactions, and
+ * ensures that the generator can always continue from the highest value that it has seen. */
 #define KL_SEQ_MAX (KL_OWN_SEQ - 1)
 
 #endif
