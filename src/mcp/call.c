@@ -1,23 +1,27 @@
-/* A call of a tool, or the reading of a resource, from its row in system.calls to its answer. On the loop.
+/* Runs a tool call or a resource read, from its row in system.calls to its response. Runs on the event loop.
  *
- *     kl_engine_call_begin --> the tool --> kl_mcp__finish --> kl_engine_call_end --> answer --> done
+ *     kl_engine_call_begin --> the tool --> kl_mcp__finish --> kl_engine_call_end --> response --> done
  *
- * A call that is refused takes the same way without the tool, so that its user sees the attempt. A method
- * that reads without a tool (resources/list, subscriptions/listen) returns no rows, and runs after both log entries.
+ * A rejected call follows the same path without running the tool, so that the user can see the attempt. A method that
+ * reads without a tool (resources/list, subscriptions/listen) returns no rows, and runs after both log entries are
+ * written.
  *
- * The statements of a tool run with a copy of the token that has only that tool's scopes. The engine checks scopes by
- * the plan, so `query` cannot write whatever its text says. */
+ * A tool's statements run with a copy of the token that has only that tool's scopes. The engine checks the scopes
+ * against the plan, so `query` cannot write regardless of its SQL text. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
-/* The door answers these: the client has to sign in, or to ask again or elsewhere. */
+/* Returns whether the endpoint reports this error at the HTTP level, because the client must authenticate, retry, or
+ * use another node. */
 static bool is_for_door(enum kl_rc rc) {
     return kl_rc_http_status(rc) == 401 || rc == KL_E_NOT_LEADER || rc == KL_E_SHUTTING_DOWN;
 }
 
+/* Returns advice for the model on how to handle the call's error, for errors without a hint. The string may be
+ * empty. */
 static const char *next_step(const struct kl_mcp__call *c) {
     const char *state = kl_err_sqlstate(&c->err, c->rc);
     if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
@@ -35,8 +39,8 @@ static const char *next_step(const struct kl_mcp__call *c) {
     return kl_rc_retryable(c->rc) ? "Try again in a moment." : "";
 }
 
-/* Rewrites a KL_E_SCOPE to name the right tool if the token has the missing scope. The engine saw only the scopes of
- * the tool that was called. */
+/* Rewrites a KL_E_SCOPE error to suggest the right tool if the token has the missing scope. The engine cannot do this,
+ * because it saw only the scopes of the tool that was called. */
 static void name_right_tool(struct kl_mcp__call *c) {
     unsigned scope = c->err.detail & c->r->session.agent->scopes;
     for (size_t i = 0; i < c->n_tools; i++) {
@@ -48,7 +52,8 @@ static void name_right_tool(struct kl_mcp__call *c) {
     }
 }
 
-/* An error may quote a stored value. It is kept to one line, so that the value cannot pass for a message of ours. */
+/* Replaces the call's result with its error message and hint. Control characters become spaces, because an error can
+ * quote a stored value, which must not be able to imitate a line written by the server. */
 static void describe_failure(struct kl_mcp__call *c) {
     struct kl_slice message = kl_slice_str(c->err.msg);
     const char *hint = c->err.hint[0] != '\0' ? c->err.hint : next_step(c);
@@ -89,7 +94,8 @@ static void put_resource(struct kl_mcp__call *c) {
     kl_buf_deinit(&text);
 }
 
-/* A tool's failure is a result, which the model reads. A protocol error reaches only the client's program. */
+/* Writes the response for a failed call. The failure of a tool is sent as a tool result, which the model can read. All
+ * other failures are JSON-RPC errors, which reach only the client program. */
 static void put_failure(struct kl_mcp__call *c) {
     describe_failure(c);
     const char *text = kl_arena_dup(c->r->arena, kl_buf_view(&c->answer.note)).ptr;
@@ -107,6 +113,8 @@ static void put_failure(struct kl_mcp__call *c) {
     }
 }
 
+/* Writes the call's result or error, and completes the request. On failure, releases any topic message that the call
+ * received. */
 static void send_answer(struct kl_mcp__call *c) {
     struct kl_mcp_request *r = c->r;
     if (c->rc != KL_OK) {
@@ -126,10 +134,11 @@ static void send_answer(struct kl_mcp__call *c) {
 
 void kl_mcp_unread(struct kl_mcp_request *r) { kl_engine_exec_unread(r->engine, &r->call->exec); }
 
-/* ---- the log of calls ---- */
+/* ---- the call log ---- */
 
-/* Rows that the log does not show, or that are over the budget, are not handed out. A success without rows is reported
- * in any case: a definition would be made again. */
+/* Runs after the call's outcome has been logged. If logging failed or the read budget is exceeded, the call fails, so
+ * that its rows are not returned. A successful write without rows is always reported as a success, because the agent
+ * would otherwise repeat it. */
 static void on_call_ended(struct kl_agent_call *logged) {
     struct kl_mcp__call *c = logged->ctx;
     if (logged->rc != KL_OK && c->rc == KL_OK && (!logged->writes || logged->rows_read > 0)) {
@@ -157,6 +166,8 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     kl_engine_call_end(c->r->engine, &c->logged);
 }
 
+/* Runs after the start of the call has been logged. Runs the tool with a token restricted to the tool's scopes, or
+ * finishes the call if it was rejected or has no tool. */
 static void on_call_begun(struct kl_agent_call *logged) {
     struct kl_mcp__call *c = logged->ctx;
     if (logged->rc != KL_OK) {
@@ -208,7 +219,8 @@ static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, 
     return kl_mcp__begin_table(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, ",", cols, n, err);
 }
 
-/* The error stops the query; on_executed takes it for its end. */
+/* Adds a row to the result. If the result is full, returns an error to stop the query; on_executed treats that error as
+ * success. */
 static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     return kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)
                ? KL_OK

@@ -1,73 +1,82 @@
-/* The Model Context Protocol: one JSON-RPC message in, one answer out, for the user of an agent's token.
+/* Implements the Model Context Protocol. Each JSON-RPC message produces one response, on behalf of the user of an agent
+ * token.
  *
- * No sockets and no sessions. The door (net/mcp_route.c) authenticates, fills a struct kl_mcp_request, and then:
+ * This library has no sockets and no sessions. The HTTP endpoint (net/mcp_route.c) authenticates the caller, fills in a
+ * struct kl_mcp_request, and proceeds as follows:
  *
  *     kl_mcp_read --KL_MCP_ANSWERED--> send `out` with `status`
  *          \--else--> kl_mcp_start --> done --> send `out` with `status`, or the failure in `rc`
  *
- * Revision 2026-07-28 and the three before it are served at one address; each message says which one it speaks. */
+ * Revision 2026-07-28 and the three previous revisions are served at the same URL. Each request identifies its
+ * revision. */
 #ifndef KL_MCP_H
 #define KL_MCP_H
 
 #include "live/live.h"
 
 #define KL_MCP_BODY_MAX ((size_t)1 << 20)
-#define KL_MCP_ANSWER_MAX 20000 /* bytes of a whole answer */
-#define KL_MCP_EVENTS_MAX 32768 /* bytes of events at a time */
+#define KL_MCP_ANSWER_MAX 20000 /* maximum size of a response in bytes */
+#define KL_MCP_EVENTS_MAX 32768 /* maximum size in bytes of one batch of server-sent events */
 
-/* The part that the loops of a server share. Any thread. */
+/* The state that all event loops of a server share. It is thread-safe. */
 struct kl_mcp;
+/* Creates the shared state, which borrows `engine` and `live`. The caller frees it with kl_mcp_free. */
 struct kl_mcp *kl_mcp_new(struct kl_engine *engine, struct kl_live *live);
-void kl_mcp_free(struct kl_mcp *m); /* accepts NULL */
+void kl_mcp_free(struct kl_mcp *m); /* Frees the shared state. Accepts NULL. */
 
 struct kl_mcp_request;
-/* All run on the loop. */
+/* The callbacks that the HTTP endpoint provides. All of them are called on the request's event loop. */
 struct kl_mcp_ops {
-    /* Fails when the token has expired or was revoked. */
+    /* Returns an error if the caller's token has expired or was revoked. */
     enum kl_rc (*check_caller)(struct kl_mcp_request *r, struct kl_err *err);
-    /* Sends server-sent events, and so begins an answer that stays open. False: the last ones are still on their way,
-     * and these were not taken. */
+    /* Sends server-sent events; the first call starts a streaming response. Returns false, and does not accept the
+     * events, if the previous ones are still being sent. */
     bool (*send_events)(struct kl_mcp_request *r, struct kl_slice events);
-    /* Exactly once after kl_mcp_start, perhaps before that returns. After send_events, `out` holds the last event. */
+    /* Called exactly once after kl_mcp_start, possibly before that function returns. If send_events was used, `out`
+     * holds the final event. */
     void (*done)(struct kl_mcp_request *r);
 };
 
 struct kl_mcp_request {
-    /* in: all of it lives until `done` */
+    /* Inputs, which must stay valid until `done` is called */
     struct kl_slice body;
-    struct kl_slice version_header, method_header, name_header; /* ptr NULL: absent */
-    struct kl_session session;                                  /* with an agent */
+    /* values of the MCP headers; ptr is NULL if a header is absent */
+    struct kl_slice version_header, method_header, name_header;
+    struct kl_session session; /* the caller's session, which must have an agent */
     struct kl_arena *arena;
     struct kl_buf *out;
-    /* in: for kl_mcp_start */
+    /* Inputs that only kl_mcp_start needs */
     struct kl_mcp *mcp;
     struct kl_loop *loop;
     struct kl_engine_loop *engine;
     struct kl_charge *charge;
-    bool passed_on; /* as in struct kl_exec */
+    bool passed_on; /* the request was forwarded by another node; see struct kl_exec */
     const struct kl_mcp_ops *ops;
-    /* out */
-    int status;              /* of HTTP; 202 has no body */
-    unsigned missing_scopes; /* with status 403 */
-    enum kl_rc rc;           /* not KL_OK: there is no answer of the protocol, and the door refuses with `err` */
+    /* Outputs */
+    int status;              /* the HTTP status; a response with status 202 has no body */
+    unsigned missing_scopes; /* the scopes that the token lacks; set with status 403 */
+    enum kl_rc rc;           /* if not KL_OK, there is no MCP response, and the endpoint sends `err` as an HTTP error */
     struct kl_err err;
-    struct kl_mcp__call *call; /* the library's own */
+    struct kl_mcp__call *call; /* private state of this library */
 };
 
+/* The requirement that a node must meet before it can start a request. */
 enum kl_mcp_need {
-    KL_MCP_ANSWERED, /* nothing more */
-    KL_MCP_READS,    /* a server that has all that its cluster has committed */
-    KL_MCP_WAITS,    /* the same, for long */
-    KL_MCP_WRITES,   /* the leader */
+    KL_MCP_ANSWERED, /* none: the response is already complete */
+    KL_MCP_READS,    /* the node must have applied everything that the cluster has committed */
+    KL_MCP_WAITS,    /* like KL_MCP_READS, but the request may wait for a long time */
+    KL_MCP_WRITES,   /* the node must be the leader */
 };
-/* Checks the message, and answers it if that takes no data. Any thread. Leaves the body as it is, and holds only memory
- * of the arena: the request may be dropped afterwards. */
+/* Validates the message, and produces the response immediately if it needs no data. Can be called from any thread. It
+ * does not modify the body and allocates only from the arena, so the request may be discarded afterward. */
 enum kl_mcp_need kl_mcp_read(struct kl_mcp_request *r);
-void kl_mcp_start(struct kl_mcp_request *r); /* on the loop */
-/* Nobody wants the answer any more: `done` comes soon, but not within this call. On the loop, between start and done.
- */
+/* Starts a request that kl_mcp_read did not complete. Must be called on the request's event loop. */
+void kl_mcp_start(struct kl_mcp_request *r);
+/* Cancels a request. `done` is called soon, but never during this call. Must be called on the event loop, between
+ * kl_mcp_start and `done`. */
 void kl_mcp_cancel(struct kl_mcp_request *r);
-/* The client did not get the answer: the message of a topic in it is given back. On the loop, from `done` on. */
+/* Reports that the client did not receive the response, so that any topic message in it is released for redelivery.
+ * Must be called on the event loop, during or after `done`. */
 void kl_mcp_unread(struct kl_mcp_request *r);
 
 #endif

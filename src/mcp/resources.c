@@ -1,8 +1,10 @@
-/* Tables and views as resources, kalam://live/<namespace>.<name>, and subscriptions/listen. On the loop.
+/* Exposes tables and views as resources named kalam://live/<namespace>.<name>, and implements subscriptions/listen.
+ * Runs on the event loop.
  *
- * A view is a named query, so resources need no store of their own. Reading one is `watch` without waiting. A listener
- * holds a live query for each resource, notes which have changed, and tells of them at its next tick: several changes
- * make one notice, and a client that does not read costs one flag a resource. */
+ * A view is a named query, so resources need no storage of their own. Reading a resource is a `watch` call that does
+ * not wait. A listener holds one live query per resource, flags the resources that have changed, and reports them at
+ * its next tick. Several changes are thus coalesced into one notification, and a client that does not read costs only
+ * one flag per resource. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
@@ -11,8 +13,8 @@
 
 #define URI_MAX 256
 #define LIST_BYTES (KL_MCP_ANSWER_MAX - 2000)
-#define LISTENED_MAX 16     /* resources of one request */
-#define KEEP_ALIVE_MS 15000 /* proxies cut a stream that is silent */
+#define LISTENED_MAX 16     /* maximum number of resources in one subscriptions/listen request */
+#define KEEP_ALIVE_MS 15000 /* keep-alive interval, because proxies close idle streams */
 #define SUBSCRIPTION_ID "\"_meta\":{\"io.modelcontextprotocol/subscriptionId\":%.*s}"
 
 enum kl_rc kl_mcp__read_uri(
@@ -35,7 +37,7 @@ enum kl_rc kl_mcp__read_uri(
     return ret_sql->ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
 }
 
-/* The cursor is a position in the catalog, which is in the order of names. */
+/* The pagination cursor is an index into the catalog's tables, which are sorted by name. */
 void kl_mcp__list_resources(struct kl_mcp__call *c) {
     struct kl_mcp_request *r = c->r;
     struct kl_slice cursor = kl_json_text(c->params, "cursor", r->arena);
@@ -75,11 +77,12 @@ struct listener {
         bool is_live, has_changed;
     } resources[LISTENED_MAX];
     size_t n, n_live;
-    bool has_begun; /* the acknowledgement was sent */
+    bool has_begun; /* the acknowledgment has been sent */
     int64_t sent_ms;
 };
 
-/* Before its acknowledgement a listener ends with an error; afterwards with a result, and the client listens again. */
+/* Ends a listener and completes its request. Before the acknowledgment has been sent, the response is an error.
+ * Afterward it is a normal result, and the client is expected to listen again. */
 static void end_listener(struct listener *l, enum kl_rc rc) {
     struct kl_mcp__call *c = l->c;
     struct kl_mcp_request *r = c->r;
@@ -103,6 +106,8 @@ static void begin_notification(const struct listener *l, const char *method, str
         method, KL_FMT(l->c->id));
 }
 
+/* Writes the pending server-sent events: the acknowledgment if it has not been sent, and a notification for each
+ * changed resource. Writes a keep-alive comment if the stream has been idle. */
 static void put_events(const struct listener *l, struct kl_buf *out) {
     if (!l->has_begun) {
         begin_notification(l, "subscriptions/acknowledged", out);
@@ -126,7 +131,8 @@ static void put_events(const struct listener *l, struct kl_buf *out) {
     }
 }
 
-/* The acknowledgement waits until every query is live: no change after it is missed. */
+/* Sends the pending events. The acknowledgment is delayed until every live query is active, so that no change after it
+ * is missed. */
 static void send_events(struct listener *l) {
     struct kl_mcp_request *r = l->c->r;
     struct kl_buf events = {.limit = KL_MCP_EVENTS_MAX};
@@ -143,7 +149,8 @@ static void send_events(struct listener *l) {
     kl_buf_deinit(&events);
 }
 
-/* The id of a live query is the number of its resource. */
+/* Processes a live query message, whose subscription id is the index of its resource. The first message marks the
+ * resource as live, and later ones mark it as changed. */
 static enum kl_rc take_message(struct listener *l, struct kl_slice message) {
     if (kl_mcp__is(kl_mcp__leading_member(message, "type"), "error")) {
         struct kl_slice text = kl_json_text(message, "message", l->c->r->arena);
@@ -160,6 +167,8 @@ static enum kl_rc take_message(struct listener *l, struct kl_slice message) {
     return KL_OK;
 }
 
+/* Processes all queued live query messages. Ends the listener on error, and sends the acknowledgment once all queries
+ * are live. */
 static void on_ready(void *ctx) {
     struct listener *l = ctx;
     enum kl_rc rc = KL_OK;
@@ -189,6 +198,7 @@ static void on_tick(struct kl_task *t) {
     kl_loop_post_later(c->r->loop, &c->tick, KL_MCP__TICK_MS);
 }
 
+/* Validates one resource URI, which is a JSON string, and subscribes to the resource's changes. */
 static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
     struct kl_mcp__call *c = l->c;
     struct kl_exec_part query = {0};

@@ -1,4 +1,5 @@
-/* The JSON-RPC envelope of results and errors, in the revision that the request speaks. Any thread. */
+/* Writes the JSON-RPC envelope of results and errors, in the protocol revision of the request. Can run on any
+ * thread. */
 #include "mcp/internal.h"
 
 static void begin_message(struct kl_mcp__call *c, int status) {
@@ -16,7 +17,7 @@ void kl_mcp__begin_result(struct kl_mcp__call *c) {
     kl_buf_puts(c->r->out, "\"result\":{");
 }
 
-/* Every result depends on the token, so no cache may share it. */
+/* The cache scope is always private, because every result depends on the caller's token. */
 void kl_mcp__end_result(struct kl_mcp__call *c, int ttl_ms) {
     struct kl_buf *out = c->r->out;
     if (c->is_modern && ttl_ms >= 0) {

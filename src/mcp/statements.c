@@ -1,5 +1,5 @@
-/* The tools that hand statements to the engine: query, write, undo, define and topic. On the loop; the sinks run on
- * whichever thread has the rows. */
+/* The tools that pass statements to the engine: query, write, undo, define and topic. They run on the event loop, but
+ * their sinks run on the thread that produces the rows. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
@@ -12,6 +12,7 @@ static const char *plural(uint64_t n) { return n == 1 ? "" : "s"; }
 
 /* ---- query ---- */
 
+/* Completes the `query` tool. Adds notes on the row count, omitted rows, truncated values and slow execution. */
 static void on_queried(struct kl_mcp__call *c) {
     struct kl_mcp__answer *a = &c->answer;
     if (a->more) {
@@ -35,13 +36,14 @@ static void on_queried(struct kl_mcp__call *c) {
 
 void kl_mcp__query(struct kl_mcp__call *c) { kl_mcp__execute(c, &c->args.statement, 1, on_queried); }
 
-/* ---- write and undo: their sinks never fail, since rows may arrive after the commit ---- */
+/* ---- write and undo: their sinks never fail, because rows may arrive after the commit ---- */
 
 static void skip_end(struct kl_sink *s, uint64_t n) {}
 
 static void skip_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {}
 
-/* A call that has committed is not refused for the rows that it reads, so it keeps within their budget by itself. */
+/* Adds a row to the result unless the token's read budget is used up. A call that has committed cannot be rejected for
+ * reading too many rows, so it must enforce the budget itself. */
 static void add_row_in_budget(struct kl_mcp__call *c, const struct kl_val *vals) {
     c->answer.more |= c->answer.n_rows >= c->logged.reads_left;
     kl_mcp__add_row(&c->answer, vals);
@@ -80,7 +82,8 @@ static void put_change_id(struct kl_mcp__call *c) {
 
 static void on_written(struct kl_mcp__call *c) {
     struct kl_mcp__answer *a = &c->answer;
-    unsigned long long n = c->logged.allowance.committed; /* as system.calls has it, with the rows of cascades */
+    /* the count that system.calls records, which includes cascaded rows */
+    unsigned long long n = c->logged.allowance.committed;
     kl_buf_printf(&a->members, "%s,\"rows\":%llu", c->n_tables > 0 ? "]" : "", n);
     kl_mcp__note(a, "Committed: %llu row%s changed.", n, plural(n));
     put_change_id(c);
@@ -90,7 +93,8 @@ static void on_written(struct kl_mcp__call *c) {
     kl_mcp__finish(c, KL_OK);
 }
 
-/* One statement is a transaction by itself, and may then write a STREAM table, which a transaction may not. */
+/* A single statement runs without an explicit transaction, so that it can write to a STREAM table, which explicit
+ * transactions cannot. */
 void kl_mcp__write(struct kl_mcp__call *c) {
     c->sink = (struct kl_sink){begin_returned, take_returned, end_returned, skip_message};
     c->exec.transaction = c->args.n_statements > 1;
@@ -102,7 +106,8 @@ static enum kl_rc begin_outcomes(struct kl_sink *s, const struct kl_sink_col *co
     return kl_mcp__begin_table(&call_of(s)->answer, ",", cols, n, err);
 }
 
-/* Only the rows that were left alone are listed: they need a decision, and must not drown among the others. */
+/* Counts the rows of an UNDO by outcome. Only skipped rows are added to the result, because the agent must decide what
+ * to do about them and the other rows would crowd them out. */
 static enum kl_rc take_outcome(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_mcp__call *c = call_of(s);
     if (kl_slice_eq_str(kl_val_slice(&vals[2]), "skipped")) {
@@ -164,6 +169,7 @@ static const struct {
     [DROP_QUERY] = {"drop_query", "ALTER TOPIC ", "name", NAME, 0},
 };
 
+/* Looks up the topic action, and checks that the call has all of its required arguments and no unsupported ones. */
 static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
     const struct kl_mcp__arguments *args = &c->args;
     unsigned given = (args->value.len > 0 ? VALUE : 0) | (args->key.len > 0 ? KEY : 0) |
@@ -188,7 +194,8 @@ static void put_clause(struct kl_buf *sql, const char *words, struct kl_slice te
     }
 }
 
-/* One message is received at a time: a message that was leased and then did not fit would count as delivered. */
+/* Writes the SQL statement for a topic action. `receive` consumes one message at a time, because a message that was
+ * leased but did not fit in the response would count as delivered. */
 static void put_topic_statement(const struct kl_mcp__call *c, enum action action, struct kl_buf *sql) {
     const struct kl_mcp__arguments *args = &c->args;
     struct kl_slice group = args->group.len > 0 ? args->group : kl_slice_str(c->agent.name);

@@ -1,21 +1,22 @@
-/* The tools that read the catalog: schema describes tables, search writes the SQL for words and vectors. On the loop.
- */
+/* The tools that read the catalog. `schema` describes tables, and `search` generates the SQL for full-text and vector
+ * searches. Runs on the event loop. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
 
 #define SAMPLE_ROWS 3
-#define SAMPLE_BYTES 200     /* of a value in them */
-#define FOUND_BYTES 1000     /* of a value in a row that was searched for */
-#define COLUMNS_BYTES 1500   /* of a table's columns in the list of all tables */
-#define DEFINITION_ROOM 8000 /* bytes of the answer */
+#define SAMPLE_BYTES 200     /* maximum size of a value in a sample row */
+#define FOUND_BYTES 1000     /* maximum size of a value in a search result */
+#define COLUMNS_BYTES 1500   /* maximum size of one table's column list in the list of all tables */
+#define DEFINITION_ROOM 8000 /* maximum number of response bytes for a table's definition */
 #define SEARCH_LIMIT 10
 
 bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t) {
     return t->type != KL_TABLE_SYSTEM && kl_temporary_number(kl_slice_str(t->ns)) == 0 && kl_auth_may_query(s, t);
 }
 
-/* The binder decides whether the table exists and may be read, and words the error. ret: counted. */
+/* Looks up the table named by the `table` argument. It binds a trivial query, so that the binder checks existence and
+ * permissions and produces the error. The caller must release the table with kl_table_unref. */
 static enum kl_rc find_table(struct kl_mcp__call *c, struct kl_table **ret) {
     struct kl_slice name = c->args.table, ns = KL_SLICE_NONE;
     const char *dot = memchr(name.ptr, '.', name.len);
@@ -52,7 +53,8 @@ static const struct kl_index *text_index(const struct kl_table *t) {
     return NULL;
 }
 
-/* The columns of the text index. Without one: the texts that are neither key nor enum. Returns how many. */
+/* Stores the columns that a text search covers in `ret`, and returns their number. These are the columns of the text
+ * index or, without one, the TEXT columns that are neither primary key columns nor enums. */
 static size_t searched_columns(const struct kl_table *t, uint16_t ret[KL_INDEX_COLS_MAX]) {
     const struct kl_index *index = text_index(t);
     size_t n = 0;
@@ -68,7 +70,7 @@ static size_t searched_columns(const struct kl_table *t, uint16_t ret[KL_INDEX_C
     return n;
 }
 
-/* As it has to be written in SQL. */
+/* Appends an identifier, quoted only if SQL requires it. */
 static void put_name(struct kl_buf *out, const char *name) {
     bool is_plain = name[strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789_")] == '\0';
     if (is_plain && !kl_name_is_keyword(kl_slice_str(name))) {
@@ -103,6 +105,7 @@ static const char *kind_of(const struct kl_table *t) {
                                         : "private";
 }
 
+/* Adds one table to the listing, with its name, kind, columns, supported search modes and comment. */
 static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
     struct kl_buf columns = {0};
     uint16_t searched[KL_INDEX_COLS_MAX];
@@ -124,7 +127,8 @@ static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
     kl_buf_deinit(&columns);
 }
 
-/* The tables of the token's namespace come first, so that they are among those that fit. */
+/* Lists the tables that the token may read. Tables in the token's namespace come first, so that they are included even
+ * if the list is truncated. */
 static enum kl_rc list_tables(struct kl_mcp__call *c) {
     static const struct kl_sink_col cols[] = {{.name = KL_S("table")}, {.name = KL_S("kind")},
         {.name = KL_S("columns")}, {.name = KL_S("search")}, {.name = KL_S("comment")}};
@@ -153,8 +157,9 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
     return KL_OK;
 }
 
-/* ---- schema: one table. Each line of a definition ends in a NUL ---- */
+/* ---- schema: one table. Each line of its definition is NUL-terminated ---- */
 
+/* Appends the definition line of a column: its name, type, enum labels, NOT NULL constraint, default and comment. */
 static void put_column_line(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
     put_column(out, t, col);
     const struct kl_enum *e = col->declared.enum_type;
@@ -174,6 +179,7 @@ static void put_column_line(struct kl_buf *out, const struct kl_table *t, const 
     kl_buf_putc(out, '\0');
 }
 
+/* Appends the definition lines of a table: its comment, columns, primary key, indexes, checks and foreign keys. */
 static void put_definition(struct kl_buf *out, const struct kl_cat *cat, struct kl_table *t) {
     if (t->comment != NULL) {
         kl_buf_printf(out, "-- %s%c", t->comment, '\0');
@@ -207,7 +213,8 @@ static void put_definition(struct kl_buf *out, const struct kl_cat *cat, struct 
     }
 }
 
-/* The declared columns: `*` would add _seq and _deleted. */
+/* Appends "SELECT columns FROM table". The declared columns are listed explicitly, because `*` would include _seq and
+ * _deleted. */
 static void put_select(struct kl_buf *sql, const struct kl_table *t, bool with_embeddings) {
     size_t n = 0;
     kl_buf_puts(sql, "SELECT ");
@@ -254,7 +261,8 @@ void kl_mcp__schema(struct kl_mcp__call *c) {
 
 /* ---- search ---- */
 
-/* In the form that a text index serves. Any of the words will do, since agents ask whole questions. */
+/* Appends the full-text match condition, in the form that a text index supports. A row matches if it contains any of
+ * the words, because agents search with whole questions. */
 static enum kl_rc put_match(struct kl_mcp__call *c, const struct kl_table *t, struct kl_buf *sql) {
     const struct kl_index *index = text_index(t);
     struct kl_slice language = index != NULL && index->options[0] ? kl_slice_str(index->options) : KL_S("english");
@@ -276,7 +284,8 @@ static enum kl_rc put_match(struct kl_mcp__call *c, const struct kl_table *t, st
     return KL_OK;
 }
 
-/* The first column with as many dimensions as the vector has. */
+/* Finds the first embedding column whose dimension equals that of the `vector` argument, and returns its index in
+ * *ret. */
 static enum kl_rc find_embedding(struct kl_mcp__call *c, const struct kl_table *t, size_t *ret) {
     long long dim = kl_json_length(c->args.vector), other = 0;
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -292,7 +301,7 @@ static enum kl_rc find_embedding(struct kl_mcp__call *c, const struct kl_table *
                      KL_FMT(t->qualified), other);
 }
 
-/* The distance that the column's index serves; cosine without one. */
+/* Returns the distance operator that the column's HNSW index supports, or the cosine operator if it has no index. */
 static const char *distance_operator(const struct kl_table *t, size_t col) {
     for (size_t i = 0; i < t->n_indexes; i++) {
         if (t->indexes[i].method == KL_INDEX_HNSW && t->indexes[i].cols[0] == col) {
@@ -303,6 +312,7 @@ static const char *distance_operator(const struct kl_table *t, size_t col) {
     return "<=>";
 }
 
+/* Writes the query for a full-text, vector or hybrid search, without its LIMIT clause. */
 static enum kl_rc put_search(struct kl_mcp__call *c, const struct kl_table *t, struct kl_buf *sql) {
     bool by_text = c->args.text.len > 0;
     size_t col = 0;

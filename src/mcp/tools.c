@@ -1,6 +1,8 @@
-/* The tools: one table says what tools/list shows and what tools/call accepts. Any thread.
+/* Defines the tools. One table determines both the output of tools/list and the arguments that tools/call accepts. Can
+ * run on any thread.
  *
- * Every word here is read by a model in each conversation. tests/clients/mcp.test.ts counts the tokens. */
+ * A model reads these descriptions in every conversation, so keep them short. tests/clients/mcp.test.ts checks their
+ * token count. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
@@ -11,19 +13,19 @@
 
 enum kind {
     TEXT,
-    CONTENT,   /* a string; any other JSON value stands for its own text */
-    STATEMENT, /* a text that is one SQL statement */
+    CONTENT,   /* a string; any other JSON value is accepted as its JSON text */
+    STATEMENT, /* a string that contains exactly one SQL statement */
     PARAMS,
     STATEMENTS,
     VECTOR,
     WHOLE,
 };
 struct kl_mcp__parameter {
-    const char *name; /* NULL ends a list */
+    const char *name; /* the argument name; NULL terminates a parameter list */
     enum kind kind;
-    size_t at; /* in struct kl_mcp__arguments, or in a struct kl_exec_part of STATEMENTS */
+    size_t at; /* offset of the target field in struct kl_mcp__arguments, or in struct kl_exec_part for STATEMENTS */
     bool is_required;
-    size_t most; /* TEXT and STATEMENT: bytes; WHOLE: the value. 0: no limit of its own */
+    size_t most; /* maximum length in bytes (TEXT, STATEMENT) or maximum value (WHOLE); 0 for no limit */
     const char *description;
 };
 #define AT(field) offsetof(struct kl_mcp__arguments, field)
@@ -34,7 +36,7 @@ struct kl_mcp__parameter {
 static const struct kl_mcp__parameter statement_parameters[] = {
     {"sql", STATEMENT, offsetof(struct kl_exec_part, sql), true, 0, NULL}, {"params", PARAMS, 0, false, 0, NULL}, {0}};
 
-/* In a fixed order, so that a client's prompt stays cached. */
+/* All tools. Their order is fixed, so that a client's prompt cache stays valid. */
 static const struct kl_mcp__tool tools[] = {
     {"schema", KL_AGENT_READ, KL_MCP_READS, kl_mcp__schema,
         "List this user's tables with their columns. With table: its defaults, constraints, indexes and 3 example "
@@ -177,8 +179,8 @@ static bool parse_whole(struct kl_slice json, int64_t *ret) {
     return (double)*ret == d;
 }
 
-/* Copies a string argument into the arena. Identifiers such as change_id are rejected as numbers, because the client
- * may have rounded them. The exception is the cursor 0. */
+/* Validates a string argument and copies it into the arena. Identifiers such as change_id are rejected as JSON numbers,
+ * because the client may have rounded them. The exception is the cursor 0. */
 static enum kl_rc read_text(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, struct kl_slice *ret) {
     struct kl_slice text = json;
@@ -203,7 +205,8 @@ static enum kl_rc read_text(
     return ret->ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
 }
 
-/* A BEGIN would let the statements of `write` commit in several parts. */
+/* Checks that `sql` is exactly one statement, and trims it to that statement. BEGIN is rejected, because it would let
+ * the statements of `write` commit in several parts. */
 static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) {
     struct kl_stmt_text *texts;
     struct kl_lexer scan;
@@ -223,7 +226,7 @@ static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) 
 }
 
 static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
-    struct kl_slice copy = kl_arena_dup(c->r->arena, json); /* reading changes it */
+    struct kl_slice copy = kl_arena_dup(c->r->arena, json); /* parse a copy, because the parser modifies its input */
     struct kl_msg_params params = {0};
     KL_TRY(copy.ptr != NULL ? kl_msg_read_params((char *)copy.ptr, copy.len, c->r->arena, &params, &c->err)
                             : kl_mcp__no_memory(&c->err));
@@ -273,7 +276,7 @@ static enum kl_rc read_whole(
                : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
 }
 
-/* Reads one argument that is not null into its field. */
+/* Validates one non-null argument according to its kind, and stores it in its field `ret`. */
 static enum kl_rc read_value(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, void *ret) {
     bool is_list = p->kind == PARAMS || p->kind == VECTOR;
@@ -310,7 +313,8 @@ static enum kl_rc hint_parameters(struct kl_mcp__call *c, const struct kl_mcp__p
     return KL_E_INVALID_INPUT;
 }
 
-/* An unknown argument is an error: the agent would believe that it had an effect. A null is an absent argument. */
+/* Reads a JSON object of arguments into the struct `ret`. An unknown argument is an error, because the agent would
+ * otherwise assume that it had an effect. A null counts as an absent argument. */
 static enum kl_rc read_object(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters, struct kl_slice json, void *ret) {
     struct kl_json_walk walk;

@@ -1,15 +1,16 @@
-/* The tool `watch`: subscribes to a live query, waits for a change, answers and unsubscribes. On the loop.
+/* Implements the `watch` tool, which subscribes to a live query, waits for a change, responds and unsubscribes. Runs on
+ * the event loop.
  *
- * Nothing is kept between two calls. The cursor "<_seq>[.<digest>]" says what the agent knows:
+ * No state is kept between calls. The cursor "<_seq>[.<digest>]" describes the result that the agent already has:
  *
- *   _seq     A query that is followed row by row resumes there. A full answer ends at the _seq of its last row, and the
- *            next call goes on behind it.
- *   digest   The sum of the hashes of all rows. Where live queries can only send the whole result again (aggregates,
- *            joins, after ALTER TABLE), an equal digest means that there is nothing to tell. Else the answer is the
- *            whole result, marked "reset".
+ *   _seq     A query that is tracked row by row resumes at this position. If a response is full, its cursor is the
+ *            _seq of its last row, and the next call continues after that row.
+ *   digest   The sum of the hashes of all rows. It is used when a live query can only resend its whole result
+ *            (aggregates, joins, after ALTER TABLE). An equal digest means that nothing has changed. Otherwise the
+ *            response contains the whole result and is marked "reset".
  *
- * A call ends at a `synced` message, so that it holds all that was committed before it began and never half a commit,
- * unless it is full. */
+ * Unless the response is full, a call ends at a `synced` message. The response therefore includes everything that was
+ * committed before the call began, and never only part of a commit. */
 #include "mcp/internal.h"
 
 #include "base/text.h"
@@ -17,31 +18,32 @@
 #include <stdio.h>
 #include <xxhash.h>
 
-#define WAITING_MAX 16    /* requests of one user at one server */
-#define DEFAULT_WAIT_S 25 /* below the 30 s at which proxies tend to give up */
+#define WAITING_MAX 16    /* maximum number of waiting requests per user on one node */
+#define DEFAULT_WAIT_S 25 /* shorter than the 30-second timeout that many proxies use */
 #define LOAD_MAX_MS 55000
-#define QUERY_MAX 32768               /* bytes with its parameters: the loop binds it */
-#define MESSAGE_MAX ((size_t)4 << 20) /* of a query that is followed row by row: the loop reads it */
+#define QUERY_MAX 32768 /* maximum bytes of SQL and parameters, because the query is bound on the event loop */
+/* maximum size of a message of a row-by-row query, because it is parsed on the event loop */
+#define MESSAGE_MAX ((size_t)4 << 20)
 
 struct watch {
     struct kl_mcp__call *c;
     struct kl_exec_part query;
-    bool by_row;                                  /* else it is run again as a whole */
-    bool is_stream;                               /* by row, of a STREAM table, which sends all rows at each resume */
-    struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* of the answer: _change, then the query's */
+    bool by_row;    /* the query is tracked row by row; if false, it is rerun as a whole after a change */
+    bool is_stream; /* a row-by-row query of a STREAM table, which resends all rows on every resume */
+    struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* the result columns: _change, followed by the query's columns */
     size_t n_cols;
     bool has_key;
-    int64_t since, seq; /* the agent's; up to which the answer tells. since -1: from now on */
+    int64_t since, seq; /* the _seq of the agent's cursor (-1 to start now), and the _seq that the response reaches */
     uint64_t known, digest;
     bool has_known, has_digest;
-    bool is_loading; /* a whole result is arriving */
+    bool is_loading; /* the batches of a complete result are still arriving */
     bool is_reset;
-    bool seeks_end; /* a whole result was too long: only its cursor is wanted */
-    unsigned syncs; /* not answered yet */
+    bool seeks_end; /* a complete result was too large, so only its final cursor is still needed */
+    unsigned syncs; /* number of sync requests whose `synced` message has not arrived yet */
     int64_t until_ms;
 };
 
-/* ---- the client of live queries ---- */
+/* ---- the live query client ---- */
 
 static bool count_waiting(struct kl_mcp *m, struct kl_slice user, int more) {
     pthread_mutex_lock(&m->lock);
@@ -75,7 +77,8 @@ void kl_mcp__close_client(struct kl_mcp__call *c) {
     }
 }
 
-/* A client of live queries has a role and no token, so the token's rights are checked here. */
+/* A live query client has only a role and no token, so the token's permissions are checked here by binding the
+ * query. */
 enum kl_rc kl_mcp__check_live(
     struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err) {
     size_t bytes = query->sql.len;
@@ -128,7 +131,7 @@ static void subscribe(struct watch *w, bool with_rows, int64_t from) {
     kl_live_client_sync(c->client, ++w->syncs);
 }
 
-/* ---- rows of messages (api/messages.def) ---- */
+/* ---- rows in live query messages (api/messages.def) ---- */
 
 struct kl_slice kl_mcp__leading_member(struct kl_slice message, const char *name) {
     struct kl_json_walk walk;
@@ -146,7 +149,8 @@ static int64_t seq_of(struct kl_slice json) {
     return json.len > 2 && json.ptr[0] == '"' && kl_parse_i64(kl_slice(json.ptr + 1, json.len - 2), &seq) ? seq : 0;
 }
 
-/* The reverse of kl_val_to_json, as far as an answer needs it. */
+/* Converts a JSON value from a live query message back to a SQL value. It reverses kl_val_to_json only as far as is
+ * needed to format the result. */
 static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct kl_arena *arena) {
     struct kl_val v = kl_val_null(type.id), list = kl_val_str(KL_T_JSON, json);
     struct kl_slice text;
@@ -173,7 +177,8 @@ static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct 
     }
 }
 
-/* The row is read once, however many columns it has. Those that it lacks are NULL. */
+/* Adds a JSON row object to the result in a single pass over its members. Missing columns are NULL. Returns false if
+ * the result is full. */
 static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
     struct kl_arena *arena = w->c->r->arena;
     struct kl_val vals[KL_MCP__COLUMNS_MAX];
@@ -199,7 +204,8 @@ static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
     return fits;
 }
 
-/* sign: 1, the rows come; -1, they go. change NULL: they count for the digest alone. */
+/* Processes a JSON array of rows. `sign` is 1 for rows that enter the query's result and -1 for rows that leave it. The
+ * rows are reported with the label `change`; if it is NULL, they only update the digest. */
 static void take_rows(struct watch *w, struct kl_slice rows, int sign, const char *change) {
     struct kl_json_walk walk;
     struct kl_slice key, row;
@@ -218,6 +224,8 @@ static enum kl_rc begin_answer(struct watch *w) {
     return kl_mcp__begin_table(&w->c->answer, ",", w->cols, w->n_cols, &w->c->err);
 }
 
+/* Reads the result columns from the schema in a subscription acknowledgment, and starts a new result. Skips hidden
+ * columns, and the _seq and _deleted columns that a row-by-row query adds. */
 static enum kl_rc take_schema(struct watch *w, struct kl_slice schema) {
     struct kl_json_walk walk;
     struct kl_slice key, column;
@@ -253,7 +261,8 @@ static void take_position(struct watch *w, struct kl_slice message) {
     }
 }
 
-/* A second acknowledgement means that the columns have changed, or that a result must be sent whole. */
+/* Processes a subscription acknowledgment. A repeated acknowledgment means that the columns have changed, or that the
+ * whole result will be sent again. */
 static enum kl_rc take_acknowledgement(struct watch *w, struct kl_slice message) {
     bool is_first = w->n_cols == 0, resyncs = kl_slice_eq_str(kl_mcp__member(message, "resync"), "true");
     if (w->by_row && !is_first && !resyncs) {
@@ -269,6 +278,8 @@ static enum kl_rc take_acknowledgement(struct watch *w, struct kl_slice message)
     return KL_OK;
 }
 
+/* Processes a batch of initial rows. After the last batch of a complete result, compares its digest with the agent's,
+ * and discards the rows if they are unchanged. */
 static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
     take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
     take_position(w, message);
@@ -276,7 +287,7 @@ static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
         return KL_OK;
     }
     if (kl_slice_eq_str(kl_mcp__member(kl_mcp__member(message, "batch_control"), "has_more"), "true")) {
-        if (w->by_row && w->c->answer.more) { /* the table may be huge */
+        if (w->by_row && w->c->answer.more) { /* stop loading rows, because the table may be huge */
             w->seeks_end = true;
             w->has_digest = false;
             kl_live_unsubscribe(w->c->client, KL_S("watch"));
@@ -285,7 +296,7 @@ static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
         return KL_OK;
     }
     w->is_loading = false;
-    if (w->since < 0 && !w->by_row && !w->has_known) { /* the result at the beginning of the call */
+    if (w->since < 0 && !w->by_row && !w->has_known) { /* without a cursor, the initial result is the baseline */
         w->known = w->digest;
         w->has_known = true;
     }
@@ -293,17 +304,18 @@ static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
     return w->is_reset ? KL_OK : begin_answer(w);
 }
 
-/* An update of a row without a key is told as the old row that goes and the new one that comes. */
+/* Processes a change message. An update of a row without a key is reported as a deletion of the old row followed by the
+ * new row. */
 static void take_change(struct watch *w, struct kl_slice message) {
     bool deletes = kl_mcp__is(kl_mcp__leading_member(message, "change_type"), "delete");
     take_rows(w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
     take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
-    w->has_digest = !w->by_row; /* old_values of a single row are not whole */
+    w->has_digest = !w->by_row; /* for a row-by-row query, old_values does not contain complete rows */
 }
 
 static bool has_news(const struct watch *w) { return w->is_reset || w->c->answer.n_rows > 0 || w->c->answer.more; }
 
-/* KL_E_END: the answer is complete. */
+/* Processes one live query message. Returns KL_E_END when the response is complete. */
 static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
     struct kl_slice type = kl_mcp__leading_member(message, "type");
     if (w->by_row && message.len > MESSAGE_MAX) {
@@ -336,8 +348,9 @@ static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
     return w->c->answer.more && is_pageable(w) ? KL_E_END : KL_OK;
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
+/* Completes the result by adding the new cursor and the notes that explain the rows. */
 static void put_outcome(struct watch *w) {
     struct kl_mcp__answer *a = &w->c->answer;
     char cursor[48];
@@ -364,7 +377,8 @@ static void put_outcome(struct watch *w) {
     kl_mcp__note(a, "Go on with since \"%s\".", cursor);
 }
 
-/* The token is checked once more: no row leaves after it was revoked. */
+/* Closes the live query and finishes the call. The token is checked again first, so that no rows are returned after it
+ * has been revoked. */
 static void end_watch(struct watch *w, enum kl_rc rc) {
     struct kl_mcp__call *c = w->c;
     enum kl_rc waiting = kl_mcp__check_waiting(c);
@@ -382,6 +396,8 @@ static void ask_sync(struct watch *w) {
     }
 }
 
+/* Processes all queued live query messages. Ends the call if it is complete or has failed, and otherwise requests a
+ * sync if there are changes to report. */
 static void on_ready(void *ctx) {
     struct watch *w = ctx;
     struct kl_live_client *client = w->c->client;
@@ -401,6 +417,8 @@ static void on_ready(void *ctx) {
     }
 }
 
+/* Checks periodically for cancellation, an invalid token and the load timeout. Requests the final sync once the wait
+ * time has elapsed. */
 static void on_tick(struct kl_task *t) {
     struct kl_mcp__call *c = KL_CONTAINER_OF(t, struct kl_mcp__call, tick.task);
     struct watch *w = c->waiter;
@@ -420,8 +438,9 @@ static void on_tick(struct kl_task *t) {
     kl_loop_post_later(c->r->loop, &c->tick, left_ms > 0 && left_ms < KL_MCP__TICK_MS ? left_ms : KL_MCP__TICK_MS);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a watch ---- */
 
+/* Parses the `since` cursor into w->since and w->known_digest. An empty cursor means that the watch starts now. */
 static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
     const char *dot = text.len > 0 ? memchr(text.ptr, '.', text.len) : NULL;
     struct kl_slice seq = dot != NULL ? kl_slice(text.ptr, (size_t)(dot - text.ptr)) : text;
@@ -437,8 +456,8 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
                : kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor of an earlier answer, or \"0\"");
 }
 
-/* Without the primary key among its columns, a row that goes could not be told from others. As a subquery the same
- * SELECT is run as a whole, and its old rows are known. */
+/* Decides whether the query is tracked row by row. If its columns lack the primary key, a deleted row could not be
+ * identified. Such a query is wrapped in a subquery, so that it is rerun as a whole and its old rows are known. */
 static enum kl_rc choose_query(struct watch *w) {
     struct kl_mcp__call *c = w->c;
     struct kl_plan *plan;
