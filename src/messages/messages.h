@@ -1,32 +1,36 @@
-/* Bodies of HTTP requests and answers, and WebSocket messages: structs, writers and readers made from api/messages.def.
+/* Structs, JSON writers and JSON readers for HTTP request and response bodies and for WebSocket messages, generated
+ * from api/messages.def.
  *
- * For each type T of that list there is
+ * Each type T in that file has the following:
  *
  *     struct kl_msg_T
- *     kl_msg_put_T(out, m)               appends it as JSON; m may be NULL when its struct has no members
- *     kl_msg_put_T_after_L(out, m)       when the elements of its list L are written one by one: what follows them.
- *                                        kl_msg_put_T stops behind the bracket that opens the first such list
- *     kl_msg_shape_T()                   its fields, for kl_msg_read
+ *     kl_msg_put_T(out, m)               Appends the message as JSON. m may be NULL if the struct has no members.
+ *                                        Stops after the opening bracket of the first streamed list, if there is one.
+ *     kl_msg_put_T_after_L(out, m)       Appends the part that follows the streamed list L, after the caller has
+ *                                        written the list's elements.
+ *     kl_msg_shape_T()                   Returns the description of its fields, for kl_msg_read.
  *
- * Writers are straight code: a name, its value, the next name. No thread, no state. */
+ * The writers are straight-line code that appends each name and value in turn. All functions are stateless and can be
+ * called from any thread. */
 #ifndef KL_MESSAGES_H
 #define KL_MESSAGES_H
 
 #include "types/rows.h"
 #include "types/types.h"
 
-/* A whole number of a request. */
+/* An optional non-negative integer in a message. */
 struct kl_msg_whole {
-    int64_t value; /* 0 or more */
+    int64_t value; /* the value, which is never negative */
     bool given;
-    bool from_text; /* it came as text; else a double may have rounded it */
+    bool from_text; /* the value was sent as a string; a JSON number may have been rounded to a double */
 };
-/* Values of a request. Read: strings are KL_VAL_UNKNOWN text, with `json_strings` also KL_VAL_JSON_STRING; arrays and
- * objects are KL_T_JSON, except that the JSON form of a Node.js Buffer is KL_T_BYTES. */
+/* The SQL parameter values of a request. When they are parsed, strings become text with KL_VAL_UNKNOWN, and also with
+ * KL_VAL_JSON_STRING if the request sets `json_strings`. Arrays and objects become KL_T_JSON, except that the JSON form
+ * of a Node.js Buffer becomes KL_T_BYTES. */
 struct kl_msg_params {
     const struct kl_val *vals;
     size_t n;
-    struct kl_slice json; /* for writers: the array */
+    struct kl_slice json; /* the values as a JSON array; used only for writing */
 };
 
 #define KL_STRUCT(type, doc) struct kl_msg_##type {
@@ -49,7 +53,7 @@ struct kl_msg_params {
 #define KL_LIST(name, presence, type, doc)                                                                             \
     const struct kl_msg_##type *name;                                                                                  \
     size_t n_##name;
-#define KL_REST(type, doc) struct kl_slice rest; /* an object's JSON */
+#define KL_REST(type, doc) struct kl_slice rest; /* a JSON object whose members are merged into the message */
 #include "../../api/messages.def"
 
 struct kl_msg_shape;
@@ -60,22 +64,26 @@ struct kl_msg_shape;
     void kl_msg_put_##owner##_after_##name(struct kl_buf *out, const struct kl_msg_##owner *m);
 #include "../../api/messages.def"
 
-/* The columns of a result, as elements of a list. */
+/* Appends the descriptions of a result's columns as comma-separated JSON objects, without the enclosing brackets. */
 void kl_msg_put_columns(struct kl_buf *out, const struct kl_sink_col *cols, size_t n);
 
-/* ---- reading requests: read.c ---- */
-#define KL_MSG_MAX_DEPTH 5010 /* of a JSON value, and what it stands in */
+/* ---- parsing requests: read.c ---- */
+#define KL_MSG_MAX_DEPTH 5010 /* maximum nesting depth of a JSON value, including its enclosing levels */
 
-/* `text` is `len` bytes followed by a NUL; it is changed (strings are unescaped in place, and end in a NUL) and the
- * result borrows it. Strict RFC 8259 in UTF-8. Unknown fields are checked and ignored, unless the type is closed.
+/* Parses a JSON object into the struct `ret`, which `shape` describes. `text` must be `len` bytes followed by a NUL. It
+ * is modified, because strings are unescaped and NUL-terminated in place, and the result borrows from it. The input
+ * must be strict RFC 8259 JSON in UTF-8. Unknown fields are checked for syntax and ignored, unless the type is closed.
  *
- * KL_E_INVALID_INPUT, text "Invalid JSON payload: ...". When it is JSON but does not have the shape, *ret holds what
- * could be read, so that the answer can name what it is about; whatever could not is zero. */
+ * On error, returns KL_E_INVALID_INPUT with the message "Invalid JSON payload: ...". If the input is valid JSON but
+ * does not match the shape, *ret still holds the fields that could be read, so that the error response can identify the
+ * request. The other fields are zero. */
 enum kl_rc kl_msg_read(
     const struct kl_msg_shape *shape, char *text, size_t len, struct kl_arena *arena, void *ret, struct kl_err *err);
+/* Parses a SQL request like kl_msg_read. Also checks that it has either "sql" or "statements", and applies
+ * `json_strings` to the parameters. */
 enum kl_rc kl_msg_read_sql_request(
     char *text, size_t len, struct kl_arena *arena, struct kl_msg_sql_request *ret, struct kl_err *err);
-/* The same for a text that is one JSON array of parameters. */
+/* Parses a JSON array of parameter values. The requirements on `text` are those of kl_msg_read. */
 enum kl_rc kl_msg_read_params(
     char *text, size_t len, struct kl_arena *arena, struct kl_msg_params *ret, struct kl_err *err);
 

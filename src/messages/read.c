@@ -1,14 +1,15 @@
-/* Reads a request's JSON into the struct of its type, guided by the list of its fields (api/messages.def).
+/* Parses the JSON of a request into the struct for its type, using the field list from api/messages.def.
  *
- * One pass over a private copy of the text: a string without escapes stays where it is, one with escapes is
- * unescaped in place (it only ever shrinks). Unknown fields are checked like the others and skipped. The text ends
- * in a NUL, which is no JSON token, so that looking at the next byte never needs a bounds check; a NUL inside the
- * text is an error like any other.
+ * The parser makes one pass over a private copy of the text. A string without escapes is used where it is, and one with
+ * escapes is unescaped in place, which can only shorten it. Unknown fields are checked for syntax and skipped. The text
+ * ends in a NUL, which is not a JSON token, so reading the next byte never needs a bounds check. A NUL inside the text
+ * is a syntax error.
  *
- * A syntax error ends the reading. A field of the wrong shape is noted, skipped, and reported at the end.
+ * A syntax error stops the parser. A field that does not match its declaration is recorded, skipped, and reported at
+ * the end.
  *
- * Parameters: an integer that fits is BIGINT, one of up to 38 digits DECIMAL, everything else DOUBLE. Recursion is
- * bounded by KL_MSG_MAX_DEPTH. Any thread; no state. */
+ * A numeric parameter becomes a BIGINT if it is an integer that fits, a DECIMAL if it is an integer of up to 38 digits,
+ * and a DOUBLE otherwise. KL_MSG_MAX_DEPTH bounds the recursion. The parser is stateless and can run on any thread. */
 #include "messages/messages.h"
 
 #include "base/json.h"
@@ -16,7 +17,7 @@
 #include <math.h>
 #include <stdio.h>
 
-/* ---- the fields of each type ---- */
+/* ---- field descriptions of each message type ---- */
 
 enum presence { ALWAYS, MAYBE, NULLABLE };
 enum kind { NONE, CLOSED, ALIAS, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON };
@@ -24,15 +25,15 @@ enum kind { NONE, CLOSED, ALIAS, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON }
 struct field {
     struct kl_slice name;
     uint8_t kind, presence;
-    uint16_t at;                               /* in the struct */
-    uint16_t count_at;                         /* LIST: its number of elements */
-    uint32_t max;                              /* TEXT: bytes; 0: no limit */
-    const struct kl_msg_shape *(*shape)(void); /* OBJECT, LIST */
+    uint16_t at;                               /* offset of the field in the message struct */
+    uint16_t count_at;                         /* for LIST, offset of the element count in the message struct */
+    uint32_t max;                              /* for TEXT, maximum length in bytes; 0 for no limit */
+    const struct kl_msg_shape *(*shape)(void); /* for OBJECT and LIST, returns the shape of the nested type */
     const char *alias_of;
 };
 struct kl_msg_shape {
     size_t size;
-    const struct field *fields; /* the last one is NONE */
+    const struct field *fields; /* array terminated by an entry of kind NONE */
 };
 
 #define KL_STRUCT(type, doc)                                                                                           \
@@ -67,7 +68,7 @@ struct reader {
     char *start, *p, *end;
     struct kl_arena *arena;
     struct kl_err *err;
-    bool misfit; /* err holds what does not have the shape */
+    bool misfit; /* a field did not match its declaration; `err` describes the first such field */
 };
 
 static enum kl_rc bad(struct reader *r, const char *what) {
@@ -81,7 +82,7 @@ static char peek(struct reader *r) {
     return *r->p;
 }
 
-/* Four hex digits at p, or -1. Stops at the NUL by itself. */
+/* Returns the value of the four hex digits at `p`, or -1 if they are invalid. Never reads past the terminating NUL. */
 static int32_t hex4(const char *p) {
     int32_t v = 0;
     for (int i = 0; i < 4; i++) {
@@ -94,6 +95,7 @@ static int32_t hex4(const char *p) {
     return v;
 }
 
+/* Writes a code point as UTF-8, and returns a pointer past its last byte. */
 static char *put_utf8(char *out, uint32_t code) {
     if (code < 0x80) {
         *out++ = (char)code;
@@ -113,7 +115,8 @@ static char *put_utf8(char *out, uint32_t code) {
     return out;
 }
 
-/* At the 'u' of an escape; moves past it. */
+/* Parses a \u escape, or a surrogate pair of them, into a code point. The reader must be at the 'u', and is left after
+ * the escape. */
 static enum kl_rc read_unicode(struct reader *r, uint32_t *ret) {
     int32_t code = hex4(r->p + 1);
     if (code < 0) {
@@ -136,7 +139,8 @@ static enum kl_rc read_unicode(struct reader *r, uint32_t *ret) {
     return KL_OK;
 }
 
-/* At the byte after a backslash; appends what the escape stands for. */
+/* Parses an escape sequence, writes the character that it represents to *out, and advances *out. The reader must be at
+ * the byte after the backslash. */
 static enum kl_rc read_escape(struct reader *r, char **out) {
     static const char plain[128] = {
         ['"'] = '"', ['\\'] = '\\', ['/'] = '/', ['b'] = '\b', ['f'] = '\f', ['n'] = '\n', ['r'] = '\r', ['t'] = '\t'};
@@ -155,15 +159,15 @@ static enum kl_rc read_escape(struct reader *r, char **out) {
     return KL_OK;
 }
 
-/* Whether one of the eight bytes is a quote, a backslash or a control character; the bytes after the
- * first such one may be misjudged. */
+/* Returns whether any of the eight bytes is a quote, a backslash or a control character. Only the overall result is
+ * reliable, because bytes after the first match can be false positives. */
 static bool any_special(uint64_t word) {
     const uint64_t ones = 0x0101010101010101u, high = 0x8080808080808080u;
     uint64_t quote = word ^ ones * '"', escape = word ^ ones * '\\';
     return (((quote - ones) & ~quote) | ((escape - ones) & ~escape) | ((word - ones * 0x20) & ~word)) & high;
 }
 
-/* Past bytes that mean themselves, eight at a time. */
+/* Skips string bytes that need no special handling, eight at a time, and returns the new position. */
 static char *skip_plain(char *p, const char *end) {
     uint64_t word;
     while (end - p >= 8) {
@@ -176,12 +180,13 @@ static char *skip_plain(char *p, const char *end) {
     return p;
 }
 
+/* Parses a string, and unescapes and NUL-terminates it in place. The result points into the input. */
 static enum kl_rc read_string(struct reader *r, struct kl_slice *ret) {
     if (peek(r) != '"') {
         return bad(r, "expected a string");
     }
     char *begin = ++r->p;
-    char *out = NULL; /* NULL while nothing had to move */
+    char *out = NULL; /* write position; NULL until the first escape makes it necessary to move bytes */
     for (;;) {
         unsigned char c = (unsigned char)*r->p;
         if (c == '"') {
@@ -218,6 +223,7 @@ static enum kl_rc skip_digits(struct reader *r) {
     return KL_OK;
 }
 
+/* Validates and skips a number. Sets *ret_integer if the number has no fraction and no exponent. */
 static enum kl_rc skip_number(struct reader *r, bool *ret_integer) {
     bool integer = true;
     r->p += *r->p == '-';
@@ -250,7 +256,7 @@ static enum kl_rc skip_word(struct reader *r, const char *word) {
     return KL_OK;
 }
 
-/* Like read_string, but leaves the text as it is. */
+/* Validates and skips a string without modifying the input. */
 static enum kl_rc skip_string(struct reader *r) {
     if (peek(r) != '"') {
         return bad(r, "expected a string");
@@ -270,7 +276,8 @@ static enum kl_rc skip_string(struct reader *r) {
 
 static enum kl_rc skip_value(struct reader *r, int depth);
 
-/* After the opening bracket, which says what closes. */
+/* Validates and skips the contents of an array or object, up to and including the bracket `close`. The reader must be
+ * positioned after the opening bracket. */
 static enum kl_rc skip_members(struct reader *r, char close, int depth) {
     if (depth >= KL_MSG_MAX_DEPTH) {
         return bad(r, "nested too deeply");
@@ -299,6 +306,7 @@ static enum kl_rc skip_members(struct reader *r, char close, int depth) {
     }
 }
 
+/* Validates and skips any JSON value. `depth` is the current nesting depth. */
 static enum kl_rc skip_value(struct reader *r, int depth) {
     bool integer;
     switch (peek(r)) {
@@ -328,6 +336,8 @@ static enum kl_rc skip_value(struct reader *r, int depth) {
 
 #define DECIMAL_DIGITS 38
 
+/* Parses a number as a BIGINT if possible, as a DECIMAL if it is a larger integer of up to 38 digits, and otherwise as
+ * a DOUBLE. */
 static enum kl_rc read_number(struct reader *r, struct kl_val *ret) {
     const char *begin = r->p;
     bool integer;
@@ -361,7 +371,7 @@ static struct kl_val open_text(struct kl_slice s) {
     return v;
 }
 
-/* Turns {"type":"Buffer","data":[1,2]} into BYTES, so that it cannot be stored as JSON text in a column of another
+/* Converts {"type":"Buffer","data":[1,2]} to BYTES, so that it cannot be stored as JSON text in a column of another
  * type. Any other array or object is left unchanged. */
 static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
     const struct kl_val json = *v;
@@ -383,6 +393,7 @@ static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
     return KL_OK;
 }
 
+/* Parses one JSON value as a SQL parameter. A string becomes text whose type is inferred from the statement. */
 static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     struct kl_slice text;
     char c = peek(r);
@@ -401,13 +412,15 @@ static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     } else if (c == 't' || c == 'f') {
         *ret = kl_val_bool(c == 't');
     } else {
-        /* An array or object: BYTES, EMBEDDING and JSON columns each know what to make of it. */
+        /* An array or object is passed as JSON. BYTES, EMBEDDING and JSON columns each convert it to their own type. */
         *ret = kl_val_str(KL_T_JSON, kl_slice(begin, (size_t)(r->p - begin)));
         return detect_bytes(r, ret);
     }
     return KL_OK;
 }
 
+/* Ensures that the array *vals, which holds `n` values, has space for one more, by doubling its capacity in the
+ * arena. */
 static enum kl_rc grow(struct reader *r, struct kl_val **vals, size_t n, size_t *cap) {
     if (n < *cap) {
         return KL_OK;
@@ -425,7 +438,7 @@ static enum kl_rc grow(struct reader *r, struct kl_val **vals, size_t n, size_t 
     return KL_OK;
 }
 
-/* At the opening bracket. */
+/* Parses an array of parameter values. The reader must be at the opening bracket. */
 static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
     struct kl_val *vals = NULL;
     size_t n = 0, cap = 0;
@@ -453,7 +466,7 @@ static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
 
 /* ---- fields ---- */
 
-/* The first one is reported. */
+/* Records that a field is invalid, unless an earlier field already was. Returns KL_OK, so that parsing continues. */
 static enum kl_rc misfit(struct reader *r, struct kl_slice name, const char *what) {
     if (!r->misfit) {
         r->misfit = true;
@@ -484,7 +497,7 @@ static enum kl_rc read_text(struct reader *r, const struct field *f, struct kl_s
     return KL_OK;
 }
 
-/* 7, 7.0, 3e5 and "7". */
+/* Parses a non-negative integer. Accepts forms such as 7, 7.0, 3e5 and "7". */
 static enum kl_rc read_whole(struct reader *r, const struct field *f, struct kl_msg_whole *ret) {
     struct kl_val v;
     int64_t n = -1;
@@ -516,7 +529,7 @@ static enum kl_rc read_nested(struct reader *r, const struct field *f, void **re
     return *ret ? read_object(r, shape, *ret) : kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: too large");
 }
 
-/* At the opening bracket. */
+/* Parses a non-empty array of objects into an array in the arena. The reader must be at the opening bracket. */
 static enum kl_rc read_list(struct reader *r, const struct field *f, char **ret, size_t *ret_n) {
     const struct kl_msg_shape *shape = f->shape();
     size_t cap = 0;
@@ -555,7 +568,7 @@ static enum kl_rc read_list(struct reader *r, const struct field *f, char **ret,
     }
 }
 
-/* Whether a value that begins with c can be one of this field. */
+/* Returns whether a JSON value that starts with `c` can be valid for a field of this kind. */
 static bool can_begin(enum kind kind, char c) {
     switch (kind) {
     case TEXT:
@@ -576,7 +589,7 @@ static bool can_begin(enum kind kind, char c) {
     }
 }
 
-/* A value as it stands in the text. */
+/* Validates and skips a value, and returns its unmodified JSON text. */
 static enum kl_rc read_raw(struct reader *r, struct kl_slice *ret) {
     const char *from = r->p;
     KL_TRY(skip_value(r, 0));
@@ -584,6 +597,8 @@ static enum kl_rc read_raw(struct reader *r, struct kl_slice *ret) {
     return KL_OK;
 }
 
+/* Parses the value of field `f` into the struct `in`. A value of the wrong type is recorded as a mismatch and
+ * skipped. */
 static enum kl_rc read_field(struct reader *r, const struct field *f, char *in) {
     void *at = in + f->at;
     char c = peek(r);
@@ -614,7 +629,8 @@ static enum kl_rc read_field(struct reader *r, const struct field *f, char *in) 
     }
 }
 
-/* NULL: unknown. */
+/* Returns the field with this name or alias, or NULL if there is none. In that case, *ret_closed is set if the type
+ * rejects unknown fields. */
 static const struct field *find_field(const struct kl_msg_shape *shape, struct kl_slice name, bool *ret_closed) {
     for (const struct field *f = shape->fields; f->kind != NONE; f++) {
         *ret_closed |= f->kind == CLOSED;
@@ -625,6 +641,7 @@ static const struct field *find_field(const struct kl_msg_shape *shape, struct k
     return NULL;
 }
 
+/* Parses one name and value of an object. `seen` is a bit set of the fields read so far, which detects duplicates. */
 static enum kl_rc read_member(struct reader *r, const struct kl_msg_shape *shape, char *ret, uint32_t *seen) {
     struct kl_slice name;
     bool closed = false;
@@ -657,6 +674,7 @@ static void check_required(struct reader *r, const struct kl_msg_shape *shape, u
     }
 }
 
+/* Parses an object into the struct `ret`, and checks that all required fields are present. */
 static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape, char *ret) {
     uint32_t seen = 0;
     if (peek(r) != '{') {
@@ -678,7 +696,7 @@ static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape
     return KL_OK;
 }
 
-/* ---- whole texts ---- */
+/* ---- top-level entry points ---- */
 
 static enum kl_rc start(struct reader *r, char *text, size_t len, struct kl_arena *arena, struct kl_err *err) {
     KL_ASSERT(text[len] == '\0');
@@ -717,7 +735,7 @@ enum kl_rc kl_msg_read_params(
 }
 
 static void mark_json_strings(const struct kl_msg_params *params) {
-    struct kl_val *vals = (struct kl_val *)params->vals; /* the reader's own */
+    struct kl_val *vals = (struct kl_val *)params->vals; /* the reader allocated this array, so it may be modified */
     for (size_t i = 0; i < params->n; i++) {
         vals[i].flags |= vals[i].flags & KL_VAL_UNKNOWN ? KL_VAL_JSON_STRING : 0;
     }

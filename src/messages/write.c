@@ -1,18 +1,19 @@
-/* The writers of api/messages.def. Each field is one call with constant arguments, which the compiler turns into the
- * two or three appends that are needed. */
+/* The JSON writers for the types in api/messages.def. Each field expands to one call with constant arguments, which the
+ * compiler reduces to the two or three appends that are needed. */
 #include "messages/messages.h"
 
 #include "base/text.h"
 
 enum presence { ALWAYS, MAYBE, NULLABLE };
 
-/* `name` is ,"name": */
+/* Appends a member name. `name` has the form ,"name": and its comma is skipped for the first member. */
 static inline void put_name(struct kl_buf *out, bool *first, struct kl_slice name) {
     kl_buf_append(out, name.ptr + *first, name.len - *first);
     *first = false;
 }
 
-/* True: the value follows. */
+/* Starts a member, and returns true if the caller must write its value. An empty MAYBE field is omitted, and an empty
+ * NULLABLE field is written as null. */
 static inline bool begin(struct kl_buf *out, bool *first, struct kl_slice name, enum presence presence, bool empty) {
     if (presence == MAYBE && empty) {
         return false;
@@ -60,7 +61,8 @@ static void put_whole(struct kl_buf *out, const struct kl_msg_whole *v) {
     }
 }
 
-/* The buffer that it comes from may have failed and hold less than an object; its owner checks that. */
+/* Appends the members of a JSON object to the current object. `object` may be incomplete if its source buffer ran out
+ * of memory, which the owner of that buffer checks. */
 static void put_rest(struct kl_buf *out, struct kl_slice object) {
     if (object.len > 2) {
         kl_buf_putc(out, ',');
