@@ -1,10 +1,10 @@
-/* How a request is answered: headers, CORS, body, errors. The body of the response stays in `out` until it is sent;
- * nothing is copied. */
+/* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
+ * been sent, and is not copied. */
 #include "net/internal.h"
 
 #include <stdio.h>
 
-/* The protocol of streams needs these, whatever security.cors says. */
+/* The Durable Streams protocol needs these CORS headers, regardless of the security.cors settings. */
 #define STREAM_HEADERS_IN                                                                                              \
     "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
     "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
@@ -42,6 +42,7 @@ bool kl_net__origin_allowed(const struct kl_net *n, struct kl_slice origin) {
            (n->o.public_origin && kl_origin_listed(origin, &n->o.public_origin, 1));
 }
 
+/* Adds the CORS response headers if the request has an allowed Origin. */
 static void add_cors(struct kl_net__request *r) {
     const struct kl_net_cors *cors = &r->loop->net->o.cors;
     if (!r->headers.origin.len) {
@@ -55,7 +56,7 @@ static void add_cors(struct kl_net__request *r) {
         return;
     }
     kl_net__add_header(r, "access-control-allow-origin", any ? KL_S("*") : r->headers.origin);
-    if (!any && cors->credentials) { /* never for any origin: that would hand out cookies to all */
+    if (!any && cors->credentials) { /* never with a wildcard origin, which would let every site use the cookies */
         add_header_str(r, "access-control-allow-credentials", "true");
     }
     if (cors->expose && *cors->expose) {
@@ -83,6 +84,7 @@ void kl_net__preflight(struct kl_net__request *r) {
     kl_net__respond(r, 204, NULL);
 }
 
+/* Returns the reason phrase for an HTTP status code. */
 static const char *reason_of(int status) {
     static const struct {
         int status;
@@ -102,7 +104,7 @@ static const char *reason_of(int status) {
     return "Unknown";
 }
 
-/* Reads the clock only when kl_net__end has not done so. */
+/* Counts the response and its duration. Reads the clock only if kl_net__stop_clock has not already done so. */
 static void count_response(struct kl_net__request *r, int status) {
     struct kl_net__counts *counts = &r->loop->counts;
     int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
@@ -180,8 +182,8 @@ void kl_net__respond_watched(struct kl_net__request *r, void (*unread)(struct kl
     h2o_send(r->req, &body, 1, H2O_SEND_STATE_IN_PROGRESS);
 }
 
-/* Returns the duration of a request as its client may see it. Under a policy it is rounded up, because the exact time
- * reveals whether a scan has passed over hidden rows. */
+/* Returns the duration of a request as reported to its client. Under a policy it is rounded up, because the exact time
+ * would reveal whether a scan skipped hidden rows. */
 static int64_t reported_ns(const struct kl_net__request *r, int64_t end_ns) {
     const int64_t step_ns = 10 * 1000000;
     int64_t took_ns = end_ns - r->start_ns;
@@ -280,7 +282,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     kl_net__respond_json(r, status);
 }
 
-/* ---- errors that h2o answers by itself ---- */
+/* ---- errors that h2o generates ---- */
 
 struct error_stream {
     h2o_ostream_t super;
@@ -294,6 +296,7 @@ static void send_error_body(h2o_ostream_t *self, h2o_req_t *req, h2o_iovec_t *bu
     h2o_ostream_send_next(self, req, &s->body, 1, state);
 }
 
+/* Returns the JSON body for an error that h2o generated, allocated in the pool of `req`. */
 static h2o_iovec_t error_body(h2o_req_t *req) {
     struct kl_msg_error_response m = {.error = KL_S("BAD_REQUEST"), .message = KL_S("The request is not valid HTTP.")};
     const struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
@@ -305,7 +308,8 @@ static h2o_iovec_t error_body(h2o_req_t *req) {
         if (at >= 0) {
             kl_parse_i64(kl_net__slice(req->headers.entries[at].value), &m.size_bytes);
         }
-        if (m.size_bytes <= m.max_bytes) { /* it is for a path that takes little */
+        if (m.size_bytes <= m.max_bytes) {
+            /* the body exceeded only the lower limit of paths that accept short bodies */
             m.max_bytes = (int64_t)req->conn->ctx->globalconf->max_request_entity_size;
         }
     }
@@ -315,11 +319,12 @@ static h2o_iovec_t error_body(h2o_req_t *req) {
     return h2o_iovec_init(body.data, body.len);
 }
 
+/* Replaces the body of an h2o error response with JSON, and counts the response. */
 static void on_setup_ostream(h2o_filter_t *self, h2o_req_t *req, h2o_ostream_t **slot) {
     (void)self;
     if (req->res.status >= 400) {
         struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
-        kl_count(&l->counts.requests, 1); /* it never became a request of ours */
+        kl_count(&l->counts.requests, 1); /* the request never reached kl_net__request_new, which normally counts it */
         kl_count(&l->counts.ended, 1);
         kl_count(&l->counts.responses[req->res.status / 100 - 1], 1);
         struct error_stream *s = (void *)h2o_add_ostream(req, sizeof *s, slot);

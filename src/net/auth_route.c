@@ -1,7 +1,7 @@
-/* The endpoints under /v1/api/auth: login, refresh, logout, password, me, setup, status.
+/* Endpoints under /v1/api/auth: login, code, refresh, logout, password, me, setup and status.
  *
- * What touches state (passwords, revocations, users) goes through kl_engine_auth and comes back
- * on this loop; the request is held meanwhile. */
+ * Operations on passwords, revocations and users run through kl_engine_auth and complete on this event loop. The
+ * request is held in the meantime. */
 #include "net/internal.h"
 
 #include <openssl/crypto.h>
@@ -37,7 +37,7 @@ void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const 
     kl_net__respond_error(r, status, code, err->msg);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static struct kl_msg_user user_of(const struct kl_user *u) {
     return (struct kl_msg_user){.id = u->id,
@@ -48,8 +48,8 @@ static struct kl_msg_user user_of(const struct kl_user *u) {
         .updated_at = u->updated_us};
 }
 
-/* Secure wherever the browser came by https; over plain http a Secure cookie would be thrown
- * away. */
+/* Adds a Set-Cookie header. The cookie is marked Secure only if the browser used HTTPS, because browsers discard a
+ * Secure cookie that arrives over plain HTTP. */
 static void set_cookie(struct kl_net__request *r, const char *name, struct kl_slice value, int64_t expires_us) {
     struct kl_buf b = {0};
     kl_buf_printf(&b, "%s=", name);
@@ -84,6 +84,7 @@ static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *o
     kl_net__respond_json(r, 200);
 }
 
+/* Completes an authentication operation: wipes its passwords from memory and sends the response for its kind. */
 static void on_done(struct kl_auth_op *op) {
     struct kl_net__request *r = op->ctx;
     if (op->password.len) {
@@ -195,7 +196,7 @@ void kl_net__auth_login(struct kl_net__request *r) {
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
     if (m.user.len > 0 && memchr(m.user.ptr, '@', m.user.len) != NULL) {
-        r->auth.email = m.user; /* a form has one field for both */
+        r->auth.email = m.user; /* login forms use one field for both the user name and the email address */
     }
     kl_net__submit_auth(r);
 }
@@ -232,8 +233,8 @@ static bool is_refresh_token(struct kl_net__request *r, struct kl_slice token) {
            claims.kind == KL_TOKEN_REFRESH;
 }
 
-/* The cookie is that of the browser's last login at this server, which may be another page's: a refresh token that the
- * request names goes first. */
+/* A refresh token in the Authorization header takes precedence over the cookie, because the cookie belongs to the
+ * browser's most recent login, which may have been made by another page. */
 void kl_net__auth_refresh(struct kl_net__request *r) {
     if (!kl_net__admit_login(r)) {
         return;
@@ -305,8 +306,9 @@ void kl_net__auth_me(struct kl_net__request *r) {
     kl_net__respond_json(r, 200);
 }
 
-/* Whether the page that asks, if it is one, came from this server. Any page can post to the machine of whoever looks at
- * it, and the owner of a name can let it lead there: so a local one must have the machine's address, or localhost. */
+/* Returns true unless the request comes from a web page of another origin. Any page can post to its visitor's machine,
+ * and DNS rebinding can point any host name there. A local request must therefore use an IP address or "localhost" as
+ * its host. */
 static bool asks_own_page(const struct kl_net__request *r) {
     struct kl_slice origin = r->headers.origin, host = kl_net__slice(r->req->authority);
     const char *const known = r->loop->net->o.public_origin;
@@ -350,7 +352,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
     kl_net__submit_auth(r);
 }
 
-/* ---- one's own password: the statement that changes it, then a login with the new one ---- */
+/* ---- password change: runs ALTER USER, then logs in with the new password ---- */
 
 static void log_in_again(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
@@ -367,6 +369,7 @@ static void log_in_again(struct kl_exec *x) {
     kl_net__submit_auth(r);
 }
 
+/* Builds the ALTER USER statement that changes the caller's password, and stores it in r->exec. */
 static enum kl_rc write_change(
     struct kl_net__request *r, struct kl_slice old, struct kl_slice password, struct kl_err *err) {
     const struct kl_slice parts[] = {
@@ -395,6 +398,7 @@ static enum kl_rc write_change(
     return part && part->sql.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
+/* Parses the request body and runs the password change as the authenticated user. */
 static void change_password(struct kl_net__request *r) {
     struct kl_msg_password_request m;
     struct kl_err err = {0};

@@ -1,12 +1,12 @@
-/* Who is asking: bearer tokens, the local root token, Basic credentials.
+/* Authentication of HTTP requests with bearer tokens, the local root token or Basic credentials.
  *
- * A token that was checked is remembered per loop until users or revocations change (the tokens'
- * generation) or it expires, so that a request costs a hash and a comparison. Basic credentials
- * cost a password hash and are checked in the pool; a success is remembered for five minutes
- * under a keyed digest. Both need loopback: neither may cross a network in clear.
+ * Each event loop caches a verified token until it expires or until users or revocations change (which advances the
+ * token generation). A repeated request therefore costs one hash and one comparison. Basic credentials need a password
+ * hash and are checked in the pool; a success is cached for five minutes under a keyed digest. The root token and Basic
+ * credentials are accepted only over loopback, because they must not cross a network in plaintext.
  *
- * The token of an agent opens only the doors that ask for one. It is checked in the store for each request, in a
- * cluster after this server has caught up, so DROP TOKEN counts everywhere at once. */
+ * An agent token is accepted only by endpoints that explicitly allow it. It is checked against the store on every
+ * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
 #include "net/oauth.h"
 #include "net/page.h"
 
@@ -17,7 +17,7 @@
 #include <openssl/hmac.h>
 
 #define BASIC_CACHE_S 300
-#define BASIC_MAX 1024 /* bytes of base64 */
+#define BASIC_MAX 1024 /* maximum length of the base64-encoded credentials */
 
 static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
 
@@ -42,7 +42,8 @@ static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, stru
     return kl_session_claims(&user, &claims, arena, &ret->claims, err);
 }
 
-/* The claims are the provider's own. The role is the account's, whatever they say. */
+/* Verifies a token from an identity provider. The claims are taken from the token, but the role always comes from the
+ * local account. */
 static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_oidc_identity who;
@@ -62,6 +63,8 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
     return KL_OK;
 }
 
+/* Verifies a token that is not in the session cache, and caches the result unless the user's email address must be
+ * updated first. */
 static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
     struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
     KL_TRY(kl_agent_is_secret(token) ? kl_agent_wrong_door(err) : KL_OK);
@@ -90,7 +93,8 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
             (struct kl_net__identity){.user = KL_S("root"), .grant = {.role = KL_ROLE_SYSTEM}, .expires_s = INT64_MAX};
         return kl_user_claims(&(struct kl_user){.id = ret->user, .role = KL_ROLE_SYSTEM}, arena, &ret->claims, err);
     }
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens); /* before what it covers is read */
+    /* read before verifying, so that a concurrent revocation invalidates the cache entry */
+    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (kl_session_cache_get(l->sessions, token, generation, now_s(), &cached)) {
         if (cached.minute) {
             kl_login_used(l->net->o.tokens, &cached.grant);
@@ -134,6 +138,8 @@ struct basic {
     uint8_t digest[32];
 };
 
+/* Completes the password check for Basic credentials: caches a success, then continues the request or responds with the
+ * error. */
 static void on_login(struct kl_auth_op *op) {
     struct basic *b = op->ctx;
     struct kl_net__request *r = b->r;
@@ -163,7 +169,7 @@ static void on_login(struct kl_auth_op *op) {
     accept_session(r, &who);
 }
 
-/* user:password from the arena; false when it is none. */
+/* Decodes base64 "user:password" credentials into the request's arena. Returns false if they are malformed. */
 static bool decode_basic(
     struct kl_net__request *r, struct kl_slice text, struct kl_slice *user, struct kl_slice *password) {
     struct kl_buf raw = {0};
@@ -180,6 +186,7 @@ static bool decode_basic(
     return true;
 }
 
+/* Authenticates a local request with Basic credentials, from the cache if possible and otherwise through the engine. */
 static void basic(struct kl_net__request *r, struct kl_slice text) {
     struct kl_net__loop *l = r->loop;
     struct kl_slice user, password;
@@ -203,7 +210,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         }
         return;
     }
-    if (kl_net__may_forward(r)) { /* the leader counts wrong passwords */
+    if (kl_net__may_forward(r)) { /* only the leader counts failed password attempts */
         kl_net__forward(r);
         return;
     }
@@ -221,7 +228,8 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     kl_engine_auth(l->engine, &r->auth);
 }
 
-/* A token that is refused may be one of a user whom this server does not know yet. */
+/* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
+ * the request is retried after OIDC resolution, at the leader, or after a read barrier. */
 static void take_token(struct kl_net__request *r) {
     struct kl_net__identity who = {0};
     struct kl_err *err = &r->exec.err;
@@ -247,7 +255,7 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     if (r->session.agent) {
         return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
     }
-    if (!r->req) { /* and with it the token */
+    if (!r->req) { /* the token was stored in h2o's request, which has been released */
         return kl_fail(&x->err, KL_E_CANCELLED, "The request was given up");
     }
     return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, &x->err) : KL_OK;
@@ -295,7 +303,8 @@ static void refuse_agent(struct kl_net__request *r, enum kl_rc rc) {
     kl_net__respond_failure(r, rc, &r->exec.err);
 }
 
-/* A body that is awaited counts as memory of the user, who must get it back by DROP TOKEN. */
+/* Cancels the reading of an agent's body if its token has been dropped. A partly received body is charged to the user,
+ * who must be able to reclaim that memory with DROP TOKEN. */
 static void watch_body(struct kl_net__request *r, int64_t now_ns) {
     if (r->req && kl_net__conn_of(r)->body.reader == r &&
         kl_rc_http_status(kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err)) == 401) {
@@ -315,6 +324,7 @@ bool kl_net__agent_holds(struct kl_net__request *r) {
     return rc == KL_OK;
 }
 
+/* Verifies an agent token once this node has caught up, and continues the request with the agent's session. */
 static void take_agent(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
     struct kl_err *err = &r->exec.err;

@@ -1,17 +1,20 @@
-/* Bodies that are taken while they come: uploads that must not lie in memory as a whole, and all others that are not
- * short, so that only somebody who is known makes the server hold them.
+/* Incremental reading of request bodies. It is used for uploads, which must not be held in memory as a whole, and for
+ * all other long bodies, so that only authenticated clients can make the server buffer them.
  *
- * h2o hands out a request once its body is there, all of it in one buffer. So what it reads passes through here first.
- * When a request with such a body begins, the header that announces its body gets another name in the buffer: h2o then
- * sees a request without one and hands it out at once, and reads no further until it is answered. Meanwhile the body is
- * read from the socket here, piece by piece, into a buffer of its own, since the request's headers stay in h2o's.
+ * h2o dispatches a request only after it has buffered the whole body, so this file inspects the input before h2o does.
+ * When a request with a long body begins, the header that declares the body is renamed in the buffer. h2o then sees a
+ * request without a body, dispatches it immediately, and stops reading until the response has been sent. Meanwhile this
+ * file reads the body from the socket in pieces. It uses a separate buffer, because the request headers stay in h2o's
+ * buffer.
  *
- *     head: POST /v1/api/sql, multipart, large -> hidden -> h2o -> route, who asks -> kl_net__body_next .. -> answer
+ *     POST with a long body -> body hidden -> h2o -> route, authenticate -> kl_net__body_next .. -> response
  *
- * h2o starts to read anew after each answer, with its own callback. The loop puts ours in front before it polls again.
+ * After each response, h2o restarts reading with its own callback. The loop reinstalls this file's callback before it
+ * polls again.
  *
- * A request that is answered while its body still comes ends the connection. It is closed when the client has stopped
- * sending, or after a while: closed at once, the system would take the answer back. */
+ * If a response is sent while the body is still arriving, the connection ends with a lingering close: the socket stays
+ * open until the client stops sending or a timeout expires. An immediate close would reset the connection, and the
+ * client could lose the response. */
 #include "net/internal.h"
 
 #include <errno.h>
@@ -24,18 +27,18 @@
 #define PIECE_BYTES ((size_t)256 << 10)
 #define LINGER_MS 10000
 #define LINGER_STEP_MS 20
-#define PACE_BYTES ((size_t)64 << 10) /* that have to come in the time of an idle connection */
+#define PACE_BYTES ((size_t)64 << 10) /* minimum number of bytes that must arrive per keepalive timeout */
 #define ENOUGH_BYTES ((size_t)256 << 10)
 
-/* ---- heads ---- */
+/* ---- request headers ---- */
 
 struct head {
     size_t len;
-    char *framing; /* the name of the header that announces the body */
+    char *framing; /* name of the Content-Length or Transfer-Encoding header, in the input buffer */
     size_t n_framing;
     struct kl_slice length;
     bool chunked, multipart, encoded, expects;
-    bool odd; /* a line ends where h2o sees another one */
+    bool odd; /* a line contains a bare LF, so h2o would split the lines differently */
 };
 
 static bool is_name(struct kl_slice line, const char *name) {
@@ -43,6 +46,7 @@ static bool is_name(struct kl_slice line, const char *name) {
     return line.len > n && line.ptr[n] == ':' && kl_slice_ieq_str(kl_slice(line.ptr, n), name);
 }
 
+/* Records in `h` what one header line declares about the body. */
 static void read_line(struct head *h, struct kl_slice line) {
     const char *colon = memchr(line.ptr, ':', line.len);
     h->odd = h->odd || memchr(line.ptr, '\n', line.len);
@@ -61,7 +65,7 @@ static void read_line(struct head *h, struct kl_slice line) {
     }
 }
 
-/* end: of its last line. */
+/* Parses the header lines of a request. `end` points to the end of the last line. */
 static struct head read_head(struct kl_slice in, const char *end) {
     struct head h = {.len = (size_t)(end + 4 - in.ptr)};
     for (const char *at = in.ptr, *eol; at < end; at = eol + 2) {
@@ -83,13 +87,14 @@ static bool is_sql(struct kl_slice in) {
     static const char *const paths[] = {"POST /v1/api/sql", "POST /api/sql", "POST /api/v1/query"};
     bool is = false;
     for (size_t i = 0; i < KL_LEN(paths); i++) {
-        size_t n = strlen(paths[i]); /* of which the head has more */
+        size_t n = strlen(paths[i]); /* the input is longer than this, so in.ptr[n] is valid */
         is = is || (kl_slice_starts_with(in, kl_slice_str(paths[i])) && (in.ptr[n] == ' ' || in.ptr[n] == '?'));
     }
     return is;
 }
 
-/* Whether its body waits until it is known who sends it; then *ret is how. h2o refuses all others that are long. */
+/* Returns true if reading the body is deferred until after authentication; *ret then describes the body. h2o rejects
+ * all other long bodies. */
 static bool is_taken(struct kl_slice in, const struct head *h, struct kl_net__body *ret) {
     bool sql = is_sql(in), in_pieces = !h->encoded && (is_copy(in) || (sql && h->multipart));
     *ret = (struct kl_net__body){
@@ -100,7 +105,8 @@ static bool is_taken(struct kl_slice in, const struct head *h, struct kl_net__bo
            (h->chunked || (kl_parse_u64(h->length, &ret->left) && ret->left > KL_NET__SHORT_BODY));
 }
 
-/* Most bodies are short, and shall not pay for this. Where this is wrong, h2o refuses what is long. */
+/* Returns true if the headers declare a short body in a common spelling. This fast path spares most requests the full
+ * parse. If the result is wrong, h2o rejects the long body. */
 static bool says_short(struct kl_slice head) {
     static const char usual[] = "\r\nContent-Length: ", lower[] = "\r\ncontent-length: ";
     size_t n = sizeof usual - 1;
@@ -113,7 +119,8 @@ static bool says_short(struct kl_slice head) {
     return at < end && *at == '\r' && length <= KL_NET__SHORT_BODY;
 }
 
-/* True: nothing more can be said of this request. */
+/* Inspects the start of a request, and hides its body from h2o if the body is to be deferred. Returns false if more
+ * input is needed to decide. */
 static bool look_at(struct kl_net__conn *c, h2o_buffer_t *input) {
     struct kl_slice in = kl_slice(input->bytes, input->size);
     size_t skipped = kl_net__empty_line(in);
@@ -138,7 +145,7 @@ static bool look_at(struct kl_net__conn *c, h2o_buffer_t *input) {
     return true;
 }
 
-/* ---- in front of h2o ---- */
+/* ---- intercepting h2o's reads ---- */
 
 static struct kl_net__conn *conn_of(h2o_socket_t *sock) { return sock->on_close.data; }
 
@@ -153,7 +160,7 @@ static void on_read(h2o_socket_t *sock, const char *err) {
     if (err || look_at(c, sock->input)) {
         sock->_cb.read = read;
     }
-    read(sock, err); /* c may be gone after it */
+    read(sock, err); /* may free c */
 }
 
 void kl_net__body_watch(struct kl_net__conn *c) {
@@ -161,7 +168,8 @@ void kl_net__body_watch(struct kl_net__conn *c) {
     c->sock->_cb.read = on_read;
 }
 
-/* Bytes that are there already were read by h2o: it takes that request whole. */
+/* Reinstalls the read callback on connections that have sent a response. If h2o has already read bytes of the next
+ * request, it handles that request without interception. */
 static void on_prepare(uv_prepare_t *prepare) {
     struct kl_net__loop *l = prepare->data;
     while (l->answered.next != &l->answered) {
@@ -188,7 +196,7 @@ void kl_net__body_answered(struct kl_net__conn *c) {
 
 /* ---- the body ---- */
 
-/* A request's own headers stay where h2o has read them: from now on the socket reads into another buffer. */
+/* Switches the socket to a new input buffer for the body, because the request headers must stay in h2o's buffer. */
 static void open_body(struct kl_net__conn *c) {
     h2o_buffer_t *head = c->sock->input;
     size_t rest = head->size - c->body.head_len;
@@ -204,13 +212,14 @@ static void close_body(struct kl_net__conn *c) {
     if (!c->body.head) {
         return;
     }
-    c->body.waits = c->body.waits || c->sock->input->size > 0; /* a further request, which h2o has not seen */
+    /* leftover bytes belong to a pipelined request that h2o has not seen */
+    c->body.waits = c->body.waits || c->sock->input->size > 0;
     h2o_buffer_dispose(&c->sock->input);
     c->sock->input = c->body.head;
     c->body.head = NULL;
 }
 
-/* Takes what the buffer has of it. */
+/* Moves the buffered bytes of the body to `out`, decoding the chunked encoding if necessary. */
 static enum kl_rc take_piece(struct kl_net__conn *c, struct kl_buf *out) {
     struct kl_net__body *b = &c->body;
     h2o_buffer_t *in = c->sock->input;
@@ -259,7 +268,7 @@ static void read_piece(struct kl_net__request *r) {
 
 static void on_continued(h2o_socket_t *sock, const char *err) {
     struct kl_net__request *r = conn_of(sock)->body.reader;
-    if (!r) { /* nobody waits any more */
+    if (!r) { /* the read was stopped in the meantime */
         return;
     }
     if (err) {
@@ -301,7 +310,7 @@ void kl_net__body_stop(struct kl_net__request *r) {
 void kl_net__body_cancel(struct kl_net__request *r) {
     struct kl_net__conn *c = r->req ? kl_net__conn_of(r) : NULL;
     if (c && c->body.reader == r) {
-        shutdown(h2o_socket_get_fd(c->sock), SHUT_RD); /* the end of the body comes, too early */
+        shutdown(h2o_socket_get_fd(c->sock), SHUT_RD); /* makes the pending read see a premature end of file */
     }
 }
 
@@ -312,7 +321,7 @@ enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err) {
                                    : "The body was cut off");
 }
 
-/* ---- an end before that of the body ---- */
+/* ---- lingering close, for responses that are sent before the body has ended ---- */
 
 struct lingering {
     struct kl_delayed due;
@@ -328,7 +337,7 @@ static void end_lingering(struct lingering *g) {
     free(g);
 }
 
-/* What has come since is thrown away. */
+/* Discards the input that has arrived, and closes the socket at end of file, on an error or after the timeout. */
 static void on_linger(struct kl_task *t) {
     struct lingering *g = H2O_STRUCT_FROM_MEMBER(struct lingering, due.task, t);
     ssize_t n;
@@ -353,7 +362,8 @@ void kl_net__linger(struct kl_net__loop *l, int fd) {
 void kl_net__linger_end(struct kl_net__loop *l) {
     while (l->lingering.next != &l->lingering) {
         struct lingering *g = H2O_STRUCT_FROM_MEMBER(struct lingering, link, l->lingering.next);
-        kl_loop_take_back(l->loop, &g->due); /* the loop runs once more when it is freed */
+        /* the timer must not fire, because the loop runs once more when it is freed */
+        kl_loop_take_back(l->loop, &g->due);
         end_lingering(g);
     }
 }

@@ -1,7 +1,7 @@
-/* POST /v1/api/copy?sql=COPY…: a statement in the address, and the rows for it as the body, of any length.
+/* POST /v1/api/copy?sql=COPY…: the statement is in the URL, and the body, which may have any length, holds the rows.
  *
- * The body is read piece by piece, as fast as the engine takes it (body.c); one that is packed, or short, is in memory
- * as a whole. Who sends it is checked with every piece, since a body may come for longer than a token lives. */
+ * The body is read in pieces, as fast as the engine consumes it (body.c). A compressed or short body is held in memory
+ * as a whole. The caller's login is checked for every piece, because the transfer may outlast the token. */
 #include "net/internal.h"
 
 #include <stdlib.h>
@@ -9,9 +9,9 @@
 struct copying {
     struct kl_feed feed;
     struct kl_net__request *r;
-    struct kl_net__login *login; /* NULL: no token, which only this machine may do without */
-    struct kl_slice whole;       /* the body, when it is there already; handed out once */
-    uint64_t length;             /* of a body that comes; 0: nobody has said */
+    struct kl_net__login *login; /* NULL if the request has no bearer token, which is allowed only for local clients */
+    struct kl_slice whole;       /* the body if it is already in memory; passed to the engine in one piece */
+    uint64_t length;             /* length of a streamed body, used to compute the progress; 0 if unknown */
     bool comes;
 };
 
@@ -45,12 +45,14 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     c->feed.take(&c->feed, last, rc, &err);
 }
 
+/* Supplies the next piece of the body to the engine. Implements kl_feed.read. */
 static void read_text(struct kl_feed *f, struct kl_buf *out) {
     struct copying *c = of_feed(f);
     struct kl_err err = {0};
     if (!c->r->req) {
         f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has gone"), &err);
-    } else if (c->comes && c->r->loop->phase != KL_NET_SERVING) { /* with a key it goes on after the restart */
+    } else if (c->comes && c->r->loop->phase != KL_NET_SERVING) {
+        /* with an Idempotency-Key, the client can resume after the restart */
         f->take(f, false, kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down"), &err);
     } else if (c->comes) {
         kl_buf_clear(out);
@@ -85,6 +87,7 @@ static struct kl_slice text_param(struct kl_net__request *r, const char *name) {
     return value;
 }
 
+/* Parses the query parameters, and prepares the statement, the body and the login. */
 static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     struct kl_net__request *r = c->r;
     struct kl_msg_sql_request request = {.sql = text_param(r, "sql")};
@@ -109,6 +112,7 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     return token.ptr ? kl_net__login_new(r->loop, token, r->local, &c->login, err) : KL_OK;
 }
 
+/* Starts the COPY statement of an authenticated request. */
 static void run(struct kl_net__request *r) {
     struct copying *c = KL_ARENA_NEW(&r->arena, struct copying);
     struct kl_exec *x = &r->exec;

@@ -1,20 +1,21 @@
-/* Answers that may be larger than memory: a file, whole or a range of it.
+/* Responses that may be larger than memory: a whole file, or a range of it.
  *
- * Reading may wait for a disk or a network. So a thread of the query pool reads one chunk, the loop sends it, and the
- * next one is read when it has gone:
+ * Reading may block on a disk or a network. A query pool thread therefore reads one chunk, the event loop sends it, and
+ * the next chunk is read once the previous one has been written:
  *
- *   loop: who asks -> pool: open, read -> loop: send -> (h2o: proceed) -> pool: read -> loop: send ...
+ *   loop: authenticate -> pool: open, read -> loop: send -> (h2o: proceed) -> pool: read -> loop: send ...
  *
- * While a thread reads, the request is held: a client that leaves meanwhile is noticed by the loop afterwards.
+ * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
+ * afterward.
  *
- * A chunk that its client does not take counts as memory of the user whose file it is. Past the share of a user chunks
- * are small: such downloads get slower, and none is refused. */
+ * An unsent chunk is charged to the memory budget of the paying user. Once that user's share is used up, smaller chunks
+ * are read, so downloads slow down instead of being rejected. */
 #include "net/internal.h"
 
 #include <stdio.h>
 
 #define CHUNK_BYTES ((size_t)512 << 10)
-#define SCANT_BYTES ((size_t)32 << 10) /* for whoever has used up their share of memory */
+#define SCANT_BYTES ((size_t)32 << 10) /* chunk size for a user whose memory share is used up */
 
 static void close_source(struct kl_net__download *d) {
     if (d->open) {
@@ -62,14 +63,14 @@ static void send_chunk(struct kl_net__download *d) {
     h2o_send(r->req, &body, body.len > 0 && d->wanted, last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
-/* The client has gone, or sees by the length that the rest is missing. */
+/* Aborts a response after a read error. A client that is still connected detects the truncation from Content-Length. */
 static void give_up(struct kl_net__download *d) {
     kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
     close_source(d);
     h2o_send(d->r->req, NULL, 0, H2O_SEND_STATE_ERROR);
 }
 
-/* Back from the pool; false: there is nobody to answer, and d is gone. */
+/* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
 static bool take_back(struct kl_net__download *d) {
     if (!d->r->req) {
         close_source(d);
@@ -104,11 +105,12 @@ static void proceed(h2o_generator_t *g, h2o_req_t *req) {
 static void stop(h2o_generator_t *g, h2o_req_t *req) {
     struct kl_net__download *d = KL_CONTAINER_OF(g, struct kl_net__download, generator);
     (void)req;
-    if (!d->r->busy) { /* else take_back closes it */
+    if (!d->r->busy) { /* if a pool task is running, release_download closes the source later */
         close_source(d);
     }
 }
 
+/* Sends the response headers and the first chunk, or status 416 if the requested range cannot be satisfied. */
 static void start_sending(struct kl_net__download *d) {
     struct kl_net__request *r = d->r;
     uint64_t first = d->at - r->out.len;
@@ -152,7 +154,8 @@ static void run_open(struct kl_task *t) {
     kl_loop_post(d->r->loop->loop, t);
 }
 
-/* Users take turns, however many files each of them fetches. */
+/* Holds the request and runs `run` in the query pool. The pool schedules fairly between users, regardless of how many
+ * downloads each one has. */
 static void read_on(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
     d->turn = (struct kl_turn){.task.run = run};
     kl_net__request_hold(d->r);
@@ -165,6 +168,7 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     d->payer = d->payer.len ? d->payer : r->session.user;
     kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
     d->wanted = kl_net__wants_body(r);
-    d->range = d->wanted ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE; /* of a GET only */
+    /* Range applies only to GET */
+    d->range = d->wanted ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE;
     read_on(d, run_open);
 }

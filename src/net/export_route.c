@@ -1,4 +1,4 @@
-/* GET /v1/exports/{user}/{export}: the file of an export. */
+/* GET /v1/exports/{user}/{export}: downloads the archive of a user's export. */
 #include "net/internal.h"
 
 #include <fcntl.h>
@@ -77,8 +77,9 @@ static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl
     }
 }
 
-/* ---- who asks for what ---- */
+/* ---- routing and authorization ---- */
 
+/* Parses the path, checks that the caller owns the export or is an administrator, and starts the download. */
 static void start(struct kl_net__request *r) {
     static const struct kl_net__source source = {open_file, read_file, close_file, describe_file, fail_file};
     struct kl_slice rest = kl_slice_from(r->path, strlen("/v1/exports/"));

@@ -1,9 +1,9 @@
-/* GET /v1/files/{namespace}/{table}/{folder}/{stored name or id}: a file that a row names.
- * GET /v1/files/signed/{stored name}?user=&expires=&signature=: the same by a link that FILE_URL has made, which needs
- * no login.
+/* File downloads. GET /v1/files/{namespace}/{table}/{folder}/{stored name or id} returns a file that a row references.
+ * GET /v1/files/signed/{stored name}?user=&expires=&signature= returns a file through a link created by FILE_URL, and
+ * needs no login.
  *
- * Its bytes come from users. No browser may run them in the name of this server: the type is that of the content, is
- * not guessed again, and what could run is only offered for saving. */
+ * Users supply the content, so browsers must not execute it in this server's origin. The content type is derived from
+ * the content, MIME sniffing is disabled, and types that could be executed are served only as attachments. */
 #include "net/internal.h"
 
 #include <stdio.h>
@@ -12,7 +12,7 @@ struct file {
     struct kl_net__download download;
     struct kl_file_address address;
     struct kl_open_file open;
-    struct kl_slice known; /* If-None-Match */
+    struct kl_slice known; /* value of the If-None-Match header */
     struct kl_slice if_range;
     char tag[2 * KL_FILE_SHA_BYTES + 3];
 };
@@ -62,7 +62,8 @@ static void close_file(struct kl_net__download *d) {
 
 /* ---- headers ---- */
 
-/* The file's own name is in filename*, which browsers prefer (RFC 6266); the stored one, plain ASCII, in filename. */
+/* Writes the Content-Disposition value. The original name goes in filename*, which browsers prefer (RFC 6266), and the
+ * plain ASCII stored name goes in filename. */
 static void put_disposition(const struct kl_file *f, bool show, struct kl_buf *out) {
     kl_buf_puts(out, show ? "inline; filename=\"" : "attachment; filename=\"");
     kl_file_put_stored_name(f, out);
@@ -75,6 +76,7 @@ static void add_tag(struct file *f) {
     kl_net__add_header(f->download.r, "cache-control", KL_S("private, no-cache"));
 }
 
+/* Adds the disposition, security and caching headers of the file, and returns its content type. */
 static const char *describe_file(struct kl_net__download *d) {
     struct file *f = file_of(d);
     struct kl_buf text = {0};
@@ -115,7 +117,7 @@ static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl
     }
 }
 
-/* ---- who asks for what ---- */
+/* ---- routing and authorization ---- */
 
 static struct kl_slice behind(const struct kl_net__request *r, const char *word) {
     const char *found = memmem(r->path.ptr, r->path.len, word, strlen(word));
@@ -139,6 +141,7 @@ static bool read_address(struct kl_net__request *r, struct kl_file_address *a) {
            (!user.len || kl_net__path_part(r, &user, &a->user));
 }
 
+/* Parses the file's address from the URL with `read`, and starts the download. */
 static void open_address(
     struct kl_net__request *r, bool (*read)(struct kl_net__request *r, struct kl_file_address *a)) {
     static const struct kl_net__source source = {open_file, read_file, close_file, describe_file, fail_file};
@@ -152,7 +155,8 @@ static void open_address(
     } else if (kl_net__serving(r)) {
         f->known = kl_arena_dup(&r->arena, kl_net__header(r, "if-none-match"));
         f->if_range = kl_arena_dup(&r->arena, kl_net__header(r, "if-range"));
-        f->download.payer = f->address.session ? KL_SLICE_NONE : f->address.user; /* who has made the link */
+        /* a signed link is charged to the user who created it */
+        f->download.payer = f->address.session ? KL_SLICE_NONE : f->address.user;
         kl_net__download(r, &f->download, &source);
     }
 }

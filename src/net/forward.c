@@ -1,18 +1,18 @@
-/* Requests that only the leader of the cluster can run: passed on to it as they came, and answered as it answers.
+/* Forwarding of requests that only the cluster's leader can run. The request is sent unchanged, and the leader's
+ * response is relayed to the client.
  *
- * The server that is asked first counts them against the limits of the client's address. Credentials are for the leader
- * to check, since this server may not know the newest yet. X-Kalam-Forwarded tells it who asks, signed with a key that
- * only members have: nobody else can speak for another address.
+ * The node that receives the request applies the limits of the client's address. The leader checks the credentials,
+ * because this node may not know the latest ones yet. The X-Kalam-Forwarded header identifies the client. It is signed
+ * with a key that only cluster nodes have, so other senders cannot claim another address.
  *
- * A request goes to the next leader when nothing of it can have run: there was no connection, or the server that was
- * asked did not lead any more. With an Idempotency-Key or a Producer-Id it does so whatever has happened.
+ * A request is retried at the next leader if it cannot have run: either no connection was established, or the target
+ * was no longer the leader. Requests with an Idempotency-Key or a Producer-Id are retried even if their outcome is
+ * unknown. So are the requests of topic consumers, which may safely arrive twice.
  *
- * So do the requests of consumers, which may arrive twice.
+ * X-Kalam-Node selects the node that should respond. That node forwards to the leader whatever it cannot run itself.
  *
- * X-Kalam-Node names the server that is to answer. What that one cannot run goes on to the leader.
- *
- * A machine that is gone answers nothing, and its connections last for long. So nobody waits for a server that leads no
- * more and has fallen silent. */
+ * Connections to a machine that has failed stay open for a long time. A request therefore stops waiting for a target
+ * that is no longer the leader and has stopped responding. */
 #include "base/json.h"
 #include "cluster/members.h"
 #include "net/internal.h"
@@ -25,18 +25,18 @@
 #define AGAIN_MS 50
 #define WATCH_MS 250
 #define CLOCK_SKEW_S 60
-#define CHUNK_HEAD 10 /* "0003ffff\r\n" */
+#define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
 
 struct kl_net__forward {
     struct kl_net__request *r;
     struct kl_net__call call;
     struct kl_buf head, piece;
-    struct kl_delayed again; /* once there may be another leader, or when nobody waits any more */
+    struct kl_delayed again; /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
     int64_t until_ms;
-    uint16_t asked; /* node id; 0: none */
-    uint16_t named; /* by X-Kalam-Node; 0: the leader is meant */
-    bool failed;    /* a server has not answered it */
-    bool begun;     /* the client has sent a part of the body, which is gone */
+    uint16_t asked; /* id of the node that is handling the current attempt, or 0 */
+    uint16_t named; /* node selected by X-Kalam-Node; 0 means the leader */
+    bool failed;    /* an earlier attempt has failed */
+    bool begun;     /* part of a streamed body has been consumed, so the request cannot be retried */
     bool cancelled;
 };
 
@@ -44,9 +44,9 @@ static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
     return kl_engine_cluster(r->loop->net->o.engine);
 }
 
-/* ---- whose request it is ---- */
+/* ---- client identity ---- */
 
-/* Without a second secret the second key is the first one. */
+/* If no previous secret is configured, both keys are derived from the current one. */
 void kl_net__forward_init(struct kl_net *n) {
     if (!kl_engine_cluster(n->o.engine)) {
         return;
@@ -63,13 +63,15 @@ void kl_net__forward_init(struct kl_net *n) {
     }
 }
 
-/* By the token that never leaves this machine: the signature speaks for it. */
+/* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
+ * for it. */
 static bool is_by_root_token(const struct kl_net__request *r) {
     return r->local && !r->passed_on &&
            kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
 }
 
-/* A signature is good for a minute, one path, and these credentials. */
+/* Computes the signature of a forwarded request. It covers the claim, which expires after a minute, and the method,
+ * path and credentials. */
 static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
     struct kl_slice credentials = is_by_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
@@ -81,8 +83,8 @@ static void sign(const struct kl_net__request *r, const uint8_t key[32], struct 
     kl_buf_deinit(&text);
 }
 
-/* "1767225600 -lr 203.0.113.7 <signature>". l: it came from that machine itself; r: with the root token there, which is
- * another one than here; s: by HTTPS. */
+/* Appends the value of X-Kalam-Forwarded, such as "1767225600 -lr 203.0.113.7 <signature>". Flag l means that the
+ * client is local to the forwarding node, r that it used that node's root token, and s that it used HTTPS. */
 static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
     uint8_t signature[32];
     size_t at = out->len;
@@ -130,7 +132,7 @@ bool kl_net__take_claim(struct kl_net__request *r) {
     return true;
 }
 
-/* ---- what is sent ---- */
+/* ---- the outgoing request ---- */
 
 static bool is_passed_on(struct kl_slice name) {
     static const char *const own[] = {"connection", "keep-alive", "content-length", "transfer-encoding", "expect", "te",
@@ -144,7 +146,8 @@ static bool is_passed_on(struct kl_slice name) {
     return true;
 }
 
-/* What was unpacked here has no Content-Encoding any more. */
+/* Writes the request line and headers into f->head. Content-Encoding is omitted if this node has already decompressed
+ * the body. */
 static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->r;
     const h2o_headers_t *all = &r->req->headers;
@@ -168,7 +171,8 @@ static void put_head(struct kl_net__forward *f) {
     }
 }
 
-/* Before it ends nothing may wait for the client's body any more: on_piece needs the forward. */
+/* Frees the forwarding state and releases the request. Returns false if the client has disconnected. A pending body
+ * read is stopped first, because on_piece uses this state. */
 static bool end(struct kl_net__forward *f) {
     struct kl_net__request *r = f->r;
     if (r->req) {
@@ -190,7 +194,7 @@ static void refuse(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err
     }
 }
 
-/* A chunk, and the last one behind it. */
+/* Sends a piece of the client's body as one chunk, followed by the terminating chunk if the body has ended. */
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__forward *f = r->forward;
     struct kl_err err = {0};
@@ -223,7 +227,7 @@ static void send_more(struct kl_net__call *c) {
     kl_net__body_next(f->r, &f->piece, on_piece);
 }
 
-/* ---- where it is sent ---- */
+/* ---- choosing the target ---- */
 
 static void refuse_without_leader(struct kl_net__forward *f, const struct kl_cluster_state *s) {
     struct kl_err err = {0};
@@ -240,13 +244,15 @@ static void refuse_without_leader(struct kl_net__forward *f, const struct kl_clu
     refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 
-/* It may be this server itself, which has come to lead. */
+/* Returns true if the node has left the cluster, or is not the leader and has stopped responding. The node may be this
+ * server itself, if it has become the leader. */
 static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
     const struct kl_cluster_member *m = kl_cluster_find(s, node);
     return !m || (!m->leads && m->silent_ms >= KL_CLUSTER_SILENT_MS);
 }
 
-/* Runs while servers are being asked. A request ends by f->again, since `held` is being gone through. */
+/* Periodically abandons the attempts whose target is gone. They complete through the f->again timer, because the list
+ * of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
     struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, forward_watch.task, t);
     struct kl_cluster_state s;
@@ -277,6 +283,8 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
+/* Sends the request to the leader or to the named node. Retries later if no leader is known, and refuses to send a
+ * password or root privileges over an unencrypted network connection. */
 static void ask_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
@@ -309,7 +317,7 @@ static void ask_leader(struct kl_net__forward *f) {
         refuse(f, rc, &err);
         return;
     }
-    if (in_clear && is_by_root_token(f->r)) { /* the signature would let a listener act as root for a minute */
+    if (in_clear && is_by_root_token(f->r)) { /* an eavesdropper could use the signature to act as root for a minute */
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
             "What the local root token allows is not passed on to another machine in clear: log in as a user, or do it "
             "at the machine of the leader, %s",
@@ -324,7 +332,7 @@ static void ask_leader(struct kl_net__forward *f) {
     kl_net__call(&f->call);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 /* Returns true if the response is the error `rc`. The code is in `error.code`, or in `code` for the topic endpoints. */
 static bool is_error(const struct kl_http *response, enum kl_rc rc) {
@@ -347,7 +355,8 @@ static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
     return text ? text : "x-kalam-lost";
 }
 
-/* Headers that every answer has are this server's. */
+/* Sends the other node's response to the client. Headers that every response has are generated by this node instead of
+ * being copied. */
 static void relay(struct kl_net__forward *f, const struct kl_http *answer) {
     struct kl_net__request *r = f->r;
     kl_count(&r->loop->counts.forwarded, 1);
@@ -368,7 +377,8 @@ static void relay(struct kl_net__forward *f, const struct kl_http *answer) {
     kl_net__respond(r, answer->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL);
 }
 
-/* What an open transaction did is nowhere before its COMMIT. */
+/* Returns true if the request cannot have committed anything, because it runs in an open transaction and contains no
+ * statement that commits. */
 static bool did_nothing(const struct kl_net__request *r) {
     const struct kl_msg_sql_request *body = &r->sql;
     bool may_commit = kl_engine_may_commit(body->sql);
@@ -383,7 +393,7 @@ static bool is_of_consumer(const struct kl_net__request *r) {
            !kl_slice_eq_str(r->path, "/v1/api/topics/publish");
 }
 
-/* However often it is sent. Streams take no Idempotency-Key: they have producers. */
+/* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key. */
 static bool happens_once(const struct kl_net__request *r) {
     if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
         return r->headers.idempotency_key.len > 0;
@@ -393,12 +403,15 @@ static bool happens_once(const struct kl_net__request *r) {
            (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
 }
 
+/* Completes one attempt: retries the request if that is safe, and otherwise relays the response or reports the
+ * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
     bool consumer = is_of_consumer(f->r);
     bool refused = rc == KL_OK && (is_error(c->answer, KL_E_NOT_LEADER) || (consumer && c->answer->status == 503));
     bool unknown = rc == KL_OK ? is_error(c->answer, KL_E_COMMIT_UNKNOWN) : c->sent;
-    if (consumer && !f->failed) { /* it may have waited for messages until now */
+    if (consumer && !f->failed) {
+        /* restart the deadline, because the consumer may have been waiting for messages until now */
         f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
@@ -440,7 +453,7 @@ static void on_again(struct kl_task *t) {
     }
 }
 
-/* ---- begin and end ---- */
+/* ---- starting and canceling ---- */
 
 bool kl_net__may_forward(struct kl_net__request *r) {
     struct kl_cluster *c = cluster_of(r);
@@ -459,10 +472,12 @@ static void on_cancel(struct kl_net__request *r) {
         f->cancelled = true;
         kl_net__call_cancel(&f->call);
         kl_loop_take_back(r->loop->loop, &f->again);
-        kl_loop_post_later(r->loop->loop, &f->again, 0); /* the caller is going through all requests */
+        /* complete it later, because the caller is iterating over the held requests */
+        kl_loop_post_later(r->loop->loop, &f->again, 0);
     }
 }
 
+/* Holds the request and forwards it to the node `named`, or to the leader if `named` is 0. */
 static void forward_to(struct kl_net__request *r, uint16_t named) {
     struct kl_net__forward *f = KL_ARENA_NEW(&r->arena, struct kl_net__forward);
     struct kl_err err = {0};
@@ -488,7 +503,7 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
 
 void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
 
-/* 0: the request names none; UINT16_MAX: what it names is no node id. */
+/* Returns the node id in X-Kalam-Node: 0 if the header is absent, and UINT16_MAX if its value is invalid. */
 static uint16_t named_node(const struct kl_net__request *r) {
     struct kl_slice text = cluster_of(r) ? kl_net__header(r, "x-kalam-node") : KL_SLICE_NONE;
     uint64_t node;

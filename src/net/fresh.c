@@ -1,6 +1,7 @@
-/* Requests that wait until this server has applied all that its cluster had committed when they came: the user of a
- * token, for one. A single server and a leader with its lease have all that already. Statements wait in the engine,
- * which knows those that need not; messages of a WebSocket wait in ws_messages.c. */
+/* Read barrier for HTTP requests. A request waits until this node has applied everything that the cluster had committed
+ * when the request arrived, such as the creation of the token's user. A single server and a leader that holds its lease
+ * need no barrier. Statements wait in the engine, which knows which of them need to; WebSocket messages wait in
+ * ws_messages.c. */
 #include "net/internal.h"
 
 static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->o.engine); }

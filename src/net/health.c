@@ -1,5 +1,5 @@
-/* Whether the server is well, for probes, people and the command line. Open to everybody;
- * figures of the process are for callers on the same machine. */
+/* Health endpoints for probes, operators and the CLI. They need no authentication, but process metrics are shown only
+ * to local callers. */
 #include "net/internal.h"
 
 #include <stdio.h>
@@ -7,7 +7,7 @@
 
 #define LAG_MS 5000
 
-/* A server by itself leads, and has everything. */
+/* Returns the cluster state. A single server is reported as an up-to-date leader. */
 static struct kl_cluster_state state_of(const struct kl_net__request *r) {
     struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
     struct kl_cluster_state s = {.role = KL_ROLE_LEADER, .leader = 1};
@@ -17,7 +17,7 @@ static struct kl_cluster_state state_of(const struct kl_net__request *r) {
     return s;
 }
 
-/* Without a leader nobody in the cluster can write. */
+/* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->o;
     return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_store_is_writable(o->store) &&
@@ -47,7 +47,8 @@ static const char *why_not_serving(const struct kl_net__request *r) {
                                                          : NULL;
 }
 
-/* A full disk is no reason, since reading goes on; unless the other servers go on without this one. */
+/* A full disk does not make a server unready, because reads still work. The exception is a node that falls behind the
+ * rest of its cluster as a result. */
 void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
     const char *no = why_not_serving(r);
@@ -55,7 +56,8 @@ void kl_net__health_ready(struct kl_net__request *r) {
     bool is_full = c && kl_cluster_falls_behind(c);
     no = no ? no : is_full ? "disk_full" : NULL;
     int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
-    bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS; /* also until it first has all */
+    /* also true until a follower has caught up for the first time */
+    bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS;
     no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 || lags ? "filling" : NULL;
     respond_probe(r, no, "ready", KL_MAX(percent, 0));
 }
@@ -65,9 +67,9 @@ void kl_net__health_leader(struct kl_net__request *r) {
     respond_probe(r, no ? no : state_of(r).role != KL_ROLE_LEADER ? "follower" : NULL, "leader", 0);
 }
 
-/* ---- for people ---- */
+/* ---- for operators ---- */
 
-/* Of one core, over the life of the process. */
+/* Returns the average CPU usage since the process started, as a percentage of one core. */
 static double cpu_percent(double uptime_s) { return uptime_s > 0 ? (double)kl_process_cpu_us() / 1e4 / uptime_s : 0; }
 
 static struct kl_slice api_address(struct kl_net__request *r) {
@@ -79,7 +81,7 @@ static struct kl_slice api_address(struct kl_net__request *r) {
     return kl_slice_str(kl_arena_printf(&r->arena, six ? "http://[%s]:%d" : "http://%s:%d", n->o.host, n->port));
 }
 
-/* Borrows host and uptime. */
+/* Fills in the status and process metrics of this node. *ret points into the buffers `host` and `uptime`. */
 static void describe_process(struct kl_net__request *r, char host[256], char uptime[64], struct kl_msg_node *ret) {
     double uptime_s = (double)(kl_clock_mono_ns() - r->loop->net->started_ns) / 1e9;
     if (gethostname(host, 255) != 0) {
@@ -95,7 +97,7 @@ static void describe_process(struct kl_net__request *r, char host[256], char upt
     ret->uptime_human = kl_slice_str(uptime);
 }
 
-/* As system.cluster has it. */
+/* Returns the description of a node, with the same values as system.cluster. */
 static struct kl_msg_node member_of(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     return (struct kl_msg_node){.node_id = m->node,
         .role = m->leads   ? "leader"
@@ -107,7 +109,7 @@ static struct kl_msg_node member_of(const struct kl_cluster_state *s, const stru
         .replication_lag = KL_MAX(kl_cluster_lag(s, m), 0)};
 }
 
-/* Since the start, when it never was heard. */
+/* Returns the milliseconds since a quorum last responded, or since the server started if it never has. */
 static int64_t quorum_silence_ms(const struct kl_net__request *r, const struct kl_cluster_state *s) {
     int64_t silent_ms = kl_cluster_quorum_silence_ms(s);
     return silent_ms >= 0 ? silent_ms : (kl_clock_mono_ns() - r->loop->net->started_ns) / 1000000;
@@ -124,7 +126,7 @@ void kl_net__cluster_health(struct kl_net__request *r) {
     for (size_t i = 0; i < s.n_members; i++) {
         nodes[i] = member_of(&s, &s.members[i]);
     }
-    describe_process(r, host, uptime, &nodes[0]); /* the first is this one */
+    describe_process(r, host, uptime, &nodes[0]); /* the first member is always this node */
     nodes[0].api_addr = clustered ? nodes[0].api_addr : api_address(r);
     kl_engine_stats(o->engine, &stats);
     kl_msg_put_cluster_health(

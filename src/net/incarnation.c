@@ -1,8 +1,8 @@
-/* What clients are told of the cluster, so that none of them goes back to servers from before a recovery.
+/* Cluster information for clients, which keeps them from returning to servers that have data from before a recovery.
  *
- * auth_success names the incarnation. A client that has seen one after the first puts it into every address, as
- * ?cluster=ID.NUMBER, and a server of that cluster with a lower number refuses. The word of a client ends that request
- * and no more: only a member's hello makes a server retire. */
+ * auth_success reports the cluster's incarnation. A client that has seen an incarnation after the first adds
+ * ?cluster=ID.NUMBER to every URL, and a server of that cluster with a lower number rejects the request. A client's
+ * claim affects only that request: a server retires only in response to a hello message from another node. */
 #include "cluster/members.h"
 #include "net/internal.h"
 

@@ -1,7 +1,8 @@
-/* Shared inside net/: the server, its loops, a request, a WebSocket. The functions stand by file, from the ground
- * up: a file calls only those above it. (ws.c, ws_messages.c and ws_timer.c call each other.)
+/* Declarations shared within net/: the server, its event loops, HTTP requests and WebSockets. Functions are grouped by
+ * file, lowest layer first, and a file calls only the files above it. (ws.c, ws_messages.c and ws_timer.c call each
+ * other.)
  *
- * Everything here belongs to one loop's thread unless a field says otherwise. */
+ * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_INTERNAL_H
 #define KL_NET_INTERNAL_H
 
@@ -21,58 +22,63 @@ struct kl_net__loop;
 struct kl_net__request;
 struct kl_net__ws;
 
-/* A doubly linked list whose head is one of its links. */
+/* Link of a circular doubly linked list. The list head is a link too. */
 struct kl_net__link {
     struct kl_net__link *prev, *next;
 };
+/* Initializes an empty list, or a link that is not in any list. */
 static inline void kl_net__list_init(struct kl_net__link *head) { head->prev = head->next = head; }
+/* Appends `l` to the end of the list. */
 static inline void kl_net__list_add(struct kl_net__link *head, struct kl_net__link *l) {
     l->prev = head->prev;
     l->next = head;
     head->prev->next = l;
     head->prev = l;
 }
+
+/* Removes `l` from its list. Has no effect on an initialized link that is not in a list. */
 static inline void kl_net__list_del(struct kl_net__link *l) {
     l->prev->next = l->next;
     l->next->prev = l->prev;
     l->prev = l->next = l;
 }
 
+/* Returns a slice that borrows the bytes of an h2o string. */
 static inline struct kl_slice kl_net__slice(h2o_iovec_t v) { return kl_slice(v.base, v.len); }
 
-/* A request's body that h2o knows nothing of: see body.c. */
+/* State of a request body that is hidden from h2o and read by body.c. */
 struct kl_net__body {
-    bool waits; /* the client sends more than was taken */
-    bool whole; /* it is wanted as a whole */
+    bool waits; /* part of the body has not been read yet */
+    bool whole; /* the endpoint needs the complete body in memory */
     bool chunked, expects;
-    uint64_t left; /* to be taken; chunked: not known */
+    uint64_t left; /* bytes still to be read; not used for chunked bodies */
     size_t head_len;
-    size_t before; /* bytes that its reader had */
+    size_t before; /* length of the reader's buffer before the current piece */
     struct kl_chunked chunks;
-    h2o_buffer_t *head;             /* h2o's, while the socket reads into another; or NULL */
-    struct kl_net__request *reader; /* waits for bytes, or NULL */
+    h2o_buffer_t *head; /* h2o's buffer with the request headers, while the socket reads into another buffer; or NULL */
+    struct kl_net__request *reader; /* request that is waiting for body bytes, or NULL */
 };
 
-/* One TCP connection that speaks HTTP. */
+/* A TCP connection that carries HTTP. */
 struct kl_net__conn {
-    struct kl_net__link link;     /* loop->conns */
-    struct kl_net__link answered; /* loop->answered */
-    h2o_socket_cb read;           /* h2o's */
-    h2o_socket_cb first_read;     /* what reads after the first byte has shown HTTP */
+    struct kl_net__link link;     /* entry in loop->conns */
+    struct kl_net__link answered; /* entry in loop->responded */
+    h2o_socket_cb read;           /* h2o's own read callback */
+    h2o_socket_cb first_read;     /* read callback to install once the first byte has identified the protocol as HTTP */
     struct kl_net__body body;
-    int linger; /* the connection once more, when it must outlive its last answer; else -1 */
+    int linger; /* duplicate descriptor for a lingering close after the last response, or -1 */
     struct kl_net__loop *loop;
     h2o_socket_t *sock;
-    struct kl_ip ip; /* of the peer */
+    struct kl_ip ip; /* address of the TCP peer */
     bool loopback;
     char ip_text[KL_IP_TEXT_MAX];
-    _Atomic uint32_t *same_address; /* where it is counted; NULL: it is not */
+    _Atomic uint32_t *same_address; /* connection counter of the peer's address; NULL if the address has no limit */
 };
 
-/* What a loop counts, and nobody else; anybody reads. */
+/* Counters of one event loop. Only that loop writes them; any thread may read them. */
 struct kl_net__counts {
-    _Atomic uint64_t accepted, refused; /* connections */
-    _Atomic uint64_t requests, ended;   /* ended: answered, or their client has gone */
+    _Atomic uint64_t accepted, refused; /* connections accepted and rejected */
+    _Atomic uint64_t requests, ended;   /* requests received, and requests that got a response or lost their client */
     _Atomic uint64_t forwarded, forward_failures, moved;
     _Atomic uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels;
     _Atomic uint64_t responses[KL_NET_CLASSES];
@@ -82,9 +88,9 @@ struct kl_net__counts {
 
 enum kl_net__phase { KL_NET_SERVING, KL_NET_STOPPING, KL_NET_FINISHING, KL_NET_ENDED };
 
-/* Clients that are asked to go on at another server. */
+/* Describes which WebSocket clients are asked to move to another server, and how soon. */
 struct kl_net__move {
-    int64_t stride; /* one in so many; 0: none */
+    int64_t stride; /* one in every `stride` clients is asked to move; 0 means none */
     int64_t within_ms;
 };
 
@@ -99,37 +105,38 @@ struct kl_net__loop {
     bool listening, ctx_ready;
     enum kl_net__phase phase;
     struct kl_net__link conns, held;
-    struct kl_net__link answered;  /* connections that wait for their next request: body.c */
-    struct kl_net__link upstreams; /* connections to other servers that wait for a request */
-    struct kl_net__link calls;     /* and requests that wait for a connection */
-    unsigned connecting;           /* to other servers */
-    struct kl_net__link lingering; /* connections that were closed before their client had sent all */
+    struct kl_net__link answered;  /* connections that have sent a response and wait for their next request (body.c) */
+    struct kl_net__link upstreams; /* idle connections to other nodes */
+    struct kl_net__link calls;     /* outgoing requests that wait for a connection to another node */
+    unsigned connecting;           /* number of connections to other nodes that are being established */
+    struct kl_net__link lingering; /* closed connections whose client was still sending a body */
     uv_prepare_t prepare;
-    struct kl_net__link sending;           /* requests with a large answer on its way */
-    struct kl_net__transports *transports; /* transport.c */
-    struct kl_net__wheel *wheel;           /* ws_timer.c: every WebSocket */
-    struct kl_map consumers;               /* ws_consume.c: by WebSocket, its first */
-    uv_timer_t watch;                      /* runs while requests are held: have their clients gone? */
+    struct kl_net__link sending;           /* requests whose large response is being sent */
+    struct kl_net__transports *transports; /* epoll state of long-lived connections (transport.c) */
+    struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
+    struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
+    uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */
     bool watching;
-    int64_t stopping_ns;             /* when the stop began */
-    size_t n_websockets, n_requests; /* requests: held by the engine, those of WebSockets too */
-    bool drained;                    /* counted in net->n_stopped */
+    int64_t stopping_ns;             /* monotonic time at which the shutdown began */
+    size_t n_websockets, n_requests; /* n_requests counts operations in progress, including those of WebSockets */
+    bool drained;                    /* this loop has been counted in net->n_stopped */
     struct kl_session_cache *sessions;
     struct kl_schema_cache *schemas;
-    struct kl_net__request *idle; /* request objects to use again */
+    struct kl_net__request *idle; /* free list of request objects */
     size_t n_idle;
-    uv_timer_t tick; /* runs while there is a WebSocket */
+    uv_timer_t tick; /* drives the timer wheel; runs while the loop has a WebSocket */
     bool ticking;
-    uv_timer_t finish; /* runs while finishing */
+    uv_timer_t finish; /* polls for remaining connections in the KL_NET_FINISHING phase */
     bool finish_ready;
     int64_t finish_at_ms;
     struct kl_task stop_task, finish_task, move_task;
-    struct kl_net__move move;              /* ws.c: while clients are asked to move */
-    int64_t move_skip;                     /* the same: so many stay before the next one is asked */
-    int64_t move_again_ms, share_again_ms; /* move.c: the next time that all are asked, or some */
-    struct kl_delayed forward_watch;       /* forward.c */
+    struct kl_net__move move; /* parameters of the current round of move requests (ws.c) */
+    int64_t move_skip;        /* number of clients to skip before the next one is asked to move */
+    /* earliest time at which all clients are asked to move again, and of the next rebalancing round (move.c) */
+    int64_t move_again_ms, share_again_ms;
+    struct kl_delayed forward_watch; /* periodic check for unresponsive targets of forwarded requests (forward.c) */
     bool watches_forwards;
-    struct kl_net__link pgs; /* pg_door.c: connections of PostgreSQL's protocol */
+    struct kl_net__link pgs; /* connections that use the PostgreSQL protocol (pg_connection.c) */
     struct kl_delayed pg_tick;
     bool pg_ticks;
     struct kl_net__counts counts;
@@ -139,339 +146,406 @@ struct kl_net__loop {
 
 /* ==== ui_files.c: the files of the Admin UI ==== */
 struct kl_net__ui_file {
-    const char *path; /* below /ui/ */
+    const char *path; /* path relative to /ui/ */
     const char *type, *tag;
     const char *gzip;
-    size_t gzip_len, len; /* len: uncompressed */
+    size_t gzip_len, len; /* compressed and uncompressed size in bytes */
 };
 struct kl_net__ui {
-    const struct kl_net__ui_file *files; /* constant while the server runs */
+    const struct kl_net__ui_file *files; /* all files of the UI; constant while the server runs */
     size_t n_files;
-    struct kl_net__ui_file *own; /* the same when they come from a folder */
+    struct kl_net__ui_file *own; /* owned array behind `files` if they were loaded from a directory, else NULL */
 };
-/* What the build has set into the binary; none when it was built without Node. */
+/* The UI files embedded in the binary. The list is empty if the server was built without Node. */
 extern const struct kl_net__ui_file kl_net__ui_built[];
 extern const size_t kl_net__ui_n_built;
-/* `folder` NULL: what was built in. After an error too, deinit it. */
+/* Loads the UI files from `directory`, or uses the embedded files if it is NULL. The caller must call kl_net__ui_deinit
+ * even after an error. */
 enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *folder, struct kl_err *err);
+/* Frees the files that were loaded from a directory. */
 void kl_net__ui_deinit(struct kl_net__ui *ui);
 
 struct kl_net {
     struct kl_net_options o;
-    struct kl_cidr *proxies; /* o.n_trusted_proxies */
+    struct kl_cidr *proxies; /* parsed ranges of trusted proxies; o.n_trusted_proxies entries */
     h2o_globalconf_t config;
     h2o_hostconf_t *host;
     struct kl_net__loop *loops;
     unsigned n_loops;
     int port;
-    struct kl_limiter *requests, *auths, *signups, *queries; /* any thread */
-    char root_token[128];                                    /* constant once the loops run */
+    struct kl_limiter *requests, *auths, *signups, *queries; /* rate limiters; usable from any thread */
+    char root_token[128];                                    /* local root token; constant once the loops run */
     size_t root_token_len;
     struct kl_login_codes *codes;
-    struct kl_budget *staging;  /* bytes of files that are being uploaded; any thread */
-    uint8_t basic_key[32];      /* keys the digests of Basic credentials */
-    SSL_CTX *tls;               /* for members that are reached by HTTPS; NULL without a cluster */
-    uint8_t member_keys[2][32]; /* sign what members pass on to each other: the first; the second is good, too */
+    struct kl_budget *staging;  /* budget for the bytes of files that are being uploaded; usable from any thread */
+    uint8_t basic_key[32];      /* HMAC key for the digests of Basic credentials */
+    SSL_CTX *tls;               /* client context for nodes that are reached over HTTPS; NULL without a cluster */
+    uint8_t member_keys[2][32]; /* keys for forwarded requests: the first one signs, and both are accepted */
     int64_t started_ns;
-    int64_t move_ms;   /* written before the move tasks are posted */
-    int64_t finish_ms; /* written before the finish tasks are posted */
+    int64_t move_ms;   /* time that clients get to move; written before the move tasks are posted */
+    int64_t finish_ms; /* timeout of kl_net_finish; written before the finish tasks are posted */
     pthread_mutex_t lock;
     pthread_cond_t stopped;
-    unsigned n_stopped; /* guarded by lock: loops that stopped and have answered what they accepted */
+    unsigned n_stopped; /* number of loops that have stopped and completed all accepted requests; protected by lock */
     _Atomic uint64_t connections, n_websockets, n_postgres;
-    _Atomic int64_t moved_by_ms; /* when clients should have left this server, which stops; 0: it goes on */
-    _Atomic uint64_t n_moving;   /* WebSockets whose clients know other servers */
+    /* deadline for clients to leave this server before it stops; 0 if no such move has begun */
+    _Atomic int64_t moved_by_ms;
+    _Atomic uint64_t n_moving; /* number of WebSockets whose clients can move to another server */
     _Atomic uint64_t connections_peak, websockets_peak;
-    _Atomic uint32_t
-        by_address[KL_NET__ADDRESS_SLOTS]; /* HTTP connections by their peer's address, hashed with basic_key */
-    struct kl_pool *scraper;               /* one thread, which writes what /metrics answers */
-    struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
+    /* Number of HTTP connections per peer address. The index is a hash of the address, seeded with basic_key. */
+    _Atomic uint32_t by_address[KL_NET__ADDRESS_SLOTS];
+    struct kl_pool *scraper;    /* single thread that writes the responses of /metrics */
+    struct kl_pool *provisions; /* threads that wait for the creation of OIDC accounts (oidc_resolve.c) */
     struct kl_net__ui ui;
     struct kl_mcp *mcp;
-    struct kl_net__advisory *advisory;       /* pg_locks.c */
-    struct kl_net__certificate *certificate; /* pg_tls.c; NULL: none */
-    struct kl_net__pg_relay *relay;          /* pg_relay.c; NULL without a cluster */
-    struct kl_limiter *prepares;             /* Parse messages: as many again as queries */
+    struct kl_net__advisory *advisory;       /* advisory lock table and its thread pool (pg_locks.c) */
+    struct kl_net__certificate *certificate; /* TLS certificate for PostgreSQL clients (pg_tls.c), or NULL */
+    /* state for forwarding PostgreSQL statements (pg_relay.c); NULL without a cluster */
+    struct kl_net__pg_relay *relay;
+    struct kl_limiter *prepares; /* rate limiter for Parse messages; separate from `queries`, with the same rate */
 };
 
 /* ==== stats.c ==== */
-/* One more; the peak follows. Any thread. */
+/* Increments *count and raises *peak if the new value exceeds it. May be called from any thread. */
 void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak);
-void kl_net__uncount_address(_Atomic uint32_t *same_address); /* of struct kl_net__conn; accepts NULL */
+/* Decrements a per-address connection counter (see struct kl_net__conn). Accepts NULL. */
+void kl_net__uncount_address(_Atomic uint32_t *same_address);
 
-/* ==== request.c: a request, and what its sender says ==== */
-/* Headers that are looked at for most requests, found in one pass; ptr NULL when absent. */
+/* ==== request.c: request objects, and access to their headers and bodies ==== */
+/* Headers that most requests need, collected in one pass. `ptr` is NULL for an absent header. */
 struct kl_net__headers {
     struct kl_slice authorization, content_type, content_encoding, origin, request_id, idempotency_key;
     struct kl_slice forwarded, forwarded_for, forwarded_proto, real_ip;
-    struct kl_slice passed_on; /* forward.c */
+    struct kl_slice passed_on; /* X-Kalam-Forwarded header (forward.c) */
 };
-/* Messages of a group that an answer hands out: they are given back when it cannot be written. */
+/* Messages that a response delivers to a consumer group. They are returned to the group if the response cannot be
+ * sent. */
 struct kl_net__handed {
-    struct kl_delivery *places; /* room for the request's limit; NULL: it has no group */
+    struct kl_delivery *places; /* array with space for the request's message limit; NULL if the request has no group */
     size_t n;
 };
-/* Lives from the request's arrival until its connection let go of it and nobody works on it. */
+/* An HTTP request. It lives until h2o has released it and no asynchronous operation holds it. */
 struct kl_net__request {
-    struct kl_net__link link; /* loop->held, while busy */
+    struct kl_net__link link; /* entry in loop->held while the request is busy */
     struct kl_net__loop *loop;
-    struct kl_net__request *next; /* idle list */
-    h2o_req_t *req;               /* NULL once the connection has let go */
-    bool busy;                    /* the engine holds it; its `done` will come */
-    bool local;                   /* from this machine, and not on behalf of another */
-    bool https;                   /* a trusted proxy says so */
-    bool auth_envelope;           /* errors look like those of /v1/api/auth */
-    bool stopped;                 /* it was cancelled since the server stops, not by its client */
-    bool waited;                  /* for messages: how long it took says nothing of the server */
-    bool passed_on;               /* another member of the cluster speaks for the client */
-    bool fresh;                   /* it has waited for what the cluster had committed */
-    struct kl_ip ip;              /* of the client */
+    struct kl_net__request *next; /* next object in the loop's free list */
+    h2o_req_t *req;               /* h2o's request; NULL once h2o has released it */
+    bool busy;                    /* an asynchronous operation holds the request, and its callback is pending */
+    bool local;                   /* the client is on this machine, and the request did not come through a proxy */
+    bool https;                   /* a trusted proxy reports that the client used HTTPS */
+    bool auth_envelope;           /* errors use the format of /v1/api/auth */
+    bool stopped;                 /* canceled by the server's shutdown rather than by the client */
+    bool waited;                  /* the request waits for new data, so it is left out of the latency histogram */
+    bool passed_on;               /* another node of the cluster forwarded this request */
+    bool fresh;                   /* the request has passed the cluster's read barrier */
+    struct kl_ip ip;              /* address of the client */
     char ip_text[KL_IP_TEXT_MAX];
     char id[65];
     int64_t start_ns;
-    int64_t end_ns; /* when its result was ready, 0: not known */
+    int64_t end_ns; /* time at which the result was ready, or 0 if not recorded */
     struct kl_slice path, query;
     struct kl_net__headers headers;
     struct kl_arena arena;
-    struct kl_buf out;           /* the response's body */
-    struct kl_buf whole;         /* the request's, when it was not short */
-    struct kl_net__link sending; /* loop->sending, while a large answer is on its way */
-    uint64_t taken;              /* by the client, as last seen; and since when it is that */
+    struct kl_buf out;           /* response body */
+    struct kl_buf whole;         /* request body, if it was long or compressed */
+    struct kl_net__link sending; /* entry in loop->sending while a large response is being sent */
+    /* bytes that the client had acknowledged at the last check; acked_ns is when that number last changed */
+    uint64_t taken;
     int64_t taken_ns;
-    struct kl_charge charge; /* pays for all three, once it is known whose they are */
+    struct kl_charge charge; /* charges `arena`, `out` and `whole` to the user, once the user is known */
     struct kl_sink sink;
     size_t n_rows, n_cols;
-    int json_col; /* column written as JSON and not as a string, -1: none */
+    int json_col; /* index of the column that is written as JSON rather than as a string, or -1 */
     bool any_result;
-    size_t results_at; /* in `out`: where the list of results begins */
+    size_t results_at; /* offset in `out` at which the list of results begins */
     struct kl_session session;
     int64_t session_expires_s;
-    void (*authenticated)(struct kl_net__request *r); /* after Basic credentials were checked */
-    struct kl_task fresh_task;                        /* of kl_net__when_fresh, as the next */
+    /* callback that runs once the caller is authenticated and the body is available */
+    void (*authenticated)(struct kl_net__request *r);
+    struct kl_task fresh_task; /* task and callback of kl_net__when_caught_up */
     void (*when_fresh)(struct kl_net__request *r);
-    void (*introduced)(struct kl_net__request *r); /* of kl_net__introduce_request; NULL: there was none */
-    struct kl_slice token;                         /* that says who asks; none for a password */
+    /* callback of kl_net__oidc_resolve_request; NULL if the request has not used that function */
+    void (*introduced)(struct kl_net__request *r);
+    struct kl_slice token; /* bearer token of the caller; absent for Basic authentication */
     struct kl_exec exec;
     struct kl_auth_op auth;
     struct kl_topic_request topic;
-    struct kl_net__upload *upload; /* of a multipart request; in the arena */
-    struct kl_buf *body_out;       /* body.c, as the next */
+    struct kl_net__upload *upload; /* state of a multipart request; allocated in the arena */
+    struct kl_buf *body_out;       /* destination buffer and callback of kl_net__body_next */
     void (*body_next)(struct kl_net__request *r, enum kl_rc rc);
     struct kl_net__handed handed;
-    h2o_generator_t watched; /* of kl_net__respond_watched, as the next */
+    h2o_generator_t watched; /* generator and callback of kl_net__respond_watched */
     void (*unread)(struct kl_net__request *r);
-    struct kl_turn turn; /* in the query pool, with the next two; of /metrics */
+    /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
+    struct kl_turn turn;
     void (*work)(struct kl_net__request *r), (*worked)(struct kl_net__request *r);
-    enum kl_rc unpacked;      /* what came of that */
-    struct kl_slice sql_text; /* of /v1/api/sql: its body, and what that says */
+    enum kl_rc unpacked;      /* result of decompressing the body */
+    struct kl_slice sql_text; /* body of a /v1/api/sql request; `sql` is its parsed form */
     struct kl_msg_sql_request sql;
-    struct kl_delayed later;                      /* an answer that waits */
-    struct kl_net__forward *forward;              /* while another server works on it; else NULL */
-    void (*on_cancel)(struct kl_net__request *r); /* of who else works on it, or NULL */
-    struct kl_net__mcp *mcp;                      /* mcp_route.c; not set for other paths */
-    struct kl_net__stream *stream;                /* stream.h; NULL: it is for another path */
-    /* Four times a second while it is held, or NULL. Must not release it. */
+    struct kl_delayed later;         /* timer for a delayed rejection, or for the timeout of a body read */
+    struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
+    /* cancels the operation that currently holds the request; may be NULL */
+    void (*on_cancel)(struct kl_net__request *r);
+    struct kl_net__mcp *mcp;       /* state of an MCP request (mcp_route.c); undefined for other paths */
+    struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
+    /* Called four times per second while the request is held, unless NULL. It must not release the request. */
     void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
-    struct kl_slice kept; /* its body once more, for another server; or none */
-    uint64_t term;        /* of the leader when it came; 0: this server, or none */
-    unsigned retry_s;     /* of a refusal: when to come again, 0: in a second */
+    struct kl_slice kept; /* unmodified copy of the body for forwarding to another node; may be absent */
+    uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
+    unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
 };
+/* Returns a request object for `req`, with its path, headers, client address and id filled in. The object is recycled
+ * automatically once h2o has released `req` and the request is not held. */
 struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *req);
-void kl_net__recycle(struct kl_net__request *r); /* neither h2o nor the engine holds it */
+/* Returns the request to the loop's free list, or frees it. Neither h2o nor an asynchronous operation may still hold
+ * it. */
+void kl_net__recycle(struct kl_net__request *r);
+/* Frees the request objects in the loop's free list. */
 void kl_net__request_free_idle(struct kl_net__loop *l);
-/* Frees the memory of a large body. */
+/* Frees the response buffer if it has grown large. */
 void kl_net__trim_out(struct kl_net__request *r);
-/* Length of the empty line that h2o skips in front of a request; 0: there is none. */
+/* Returns the length of the empty line that h2o skips before a request, or 0 if `in` does not start with one. */
 size_t kl_net__empty_line(struct kl_slice in);
-/* It says more than once how long its body is: a proxy before us may have seen other requests in the same bytes. */
+/* Returns true if the request declares the length of its body more than once. A proxy in front of the server may have
+ * split such bytes into different requests (request smuggling). */
 bool kl_net__is_ambiguous(const struct kl_net__request *r);
-bool kl_net__only_reads(const struct kl_net__request *r); /* GET or HEAD */
-#define KL_NET__STREAMS KL_S("/v1/streams/")              /* paths that have a protocol of their own: stream.h */
+bool kl_net__only_reads(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
+#define KL_NET__STREAMS KL_S("/v1/streams/")              /* path prefix of the Durable Streams protocol (stream.h) */
+/* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
 bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer);
-/* Of the local root token; whether the request may bring it is for the caller to see. */
+/* Returns true if `token` is the local root token. The caller must check separately that the client is local. */
 bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token);
-/* Any other request header, empty when absent. */
+/* Returns the value of any request header, or an absent slice. The value is borrowed from h2o's request. */
 struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lower_name);
-/* The next part of a path, decoded, off the front of *rest, whose ptr is NULL after the last. False: it is empty or
- * broken. */
+/* Removes the next path segment from the front of *rest and stores it in *ret, percent-decoded into the request's
+ * arena. rest->ptr is NULL after the last segment. Returns false if the segment is empty or malformed. */
 bool kl_net__path_part(struct kl_net__request *r, struct kl_slice *rest, struct kl_slice *ret);
-bool kl_net__is_packed(const struct kl_net__request *r);                        /* by gzip */
-enum kl_rc kl_net__unpack_error(enum kl_rc rc, size_t max, struct kl_err *err); /* of kl_gunzip, in words */
-/* The body as it was before a Content-Encoding. What is longer than `max` is an error. That of somebody who is known is
- * unpacked already (whole_body.c); for others `max` is small. */
+bool kl_net__is_packed(const struct kl_net__request *r); /* Returns true if the body's Content-Encoding is gzip. */
+/* Converts an error code of kl_gunzip into an error for the client, and returns the code of that error. */
+enum kl_rc kl_net__unpack_error(enum kl_rc rc, size_t max, struct kl_err *err);
+/* Sets *ret to the request body, decompressed if it has a Content-Encoding. Fails if the result is longer than `max`
+ * bytes. The body of an authenticated request is already decompressed (whole_body.c). For other requests this function
+ * decompresses on the event loop, so `max` must be small. */
 enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *ret, struct kl_err *err);
-/* The same bytes, as the request's own text, which ends in a NUL. */
+/* Returns `body` as a NUL-terminated string that the request owns, copying it if necessary. `ptr` is NULL if memory
+ * runs out. */
 struct kl_slice kl_net__own_body(struct kl_net__request *r, struct kl_slice body);
-/* A body that is a JSON message of api/messages.def, into *ret, whose texts live as long as the request. */
+/* Parses the body as a JSON message of api/messages.def into *ret. Its strings live as long as the request. */
 enum kl_rc kl_net__read_json(
     struct kl_net__request *r, size_t max, const struct kl_msg_shape *shape, void *ret, struct kl_err *err);
-/* Its user pays for its memory from now on. */
+/* Starts charging the request's memory to the session's user. Has no effect if the memory is already being charged. */
 void kl_net__charge(struct kl_net__request *r);
-/* Nothing was given to the engine yet. */
+/* Resets r->exec to its initial, empty state. */
 void kl_net__clear_exec(struct kl_net__request *r);
-/* Nobody has logged in yet: what a request begins with. */
+/* Resets the session to an anonymous one and clears r->exec. This is the state of a request before authentication. */
 void kl_net__anonymous(struct kl_net__request *r);
 
-/* ==== waiting.c: requests that take time ==== */
-/* The engine got it / gave it back. After the second the request may be gone: false. */
+/* ==== waiting.c: requests that complete asynchronously ==== */
+/* Marks the request as busy, which keeps it alive until kl_net__request_release even if the client disconnects. */
 void kl_net__request_hold(struct kl_net__request *r);
-/* Nobody wants the answer any more: whoever works on it stops soon. */
+/* Cancels a held request. The operation that holds it stops soon and still runs its callback. */
 void kl_net__cancel(struct kl_net__request *r);
+/* Ends the hold on a request. Returns false if the client has disconnected; the request has then been recycled and must
+ * not be used. */
 bool kl_net__request_release(struct kl_net__request *r);
-/* The same for what a WebSocket asks: a loop that stops waits for it. */
+/* Registers an asynchronous operation that is not an HTTP request, such as one of a WebSocket. A stopping loop waits
+ * for it. */
 void kl_net__loop_hold(struct kl_net__loop *l);
+/* Ends an operation that was registered with kl_net__loop_hold. */
 void kl_net__loop_release(struct kl_net__loop *l);
-/* Its client has hung up. */
+/* Returns true if the client has closed its connection. */
 bool kl_net__is_abandoned(const struct kl_net__request *r);
-/* An answer of so many bytes begins. */
+/* Starts watching for a stalled client if the response that begins now, of `bytes` bytes, is large. */
 void kl_net__sending(struct kl_net__request *r, size_t bytes);
-void kl_net__drained(struct kl_net__loop *l); /* a stopping loop holds no request any more */
+/* Notifies kl_net_stop that this stopping loop has no operations left. Idempotent. */
+void kl_net__drained(struct kl_net__loop *l);
 
-/* ==== body.c: bodies that are taken while they come ==== */
+/* ==== body.c: request bodies that are read incrementally ==== */
+/* Initializes the loop's state for incremental bodies. */
 void kl_net__body_init(struct kl_net__loop *l);
-void kl_net__body_watch(struct kl_net__conn *c);                       /* a new connection, once h2o reads from it */
-void kl_net__body_answered(struct kl_net__conn *c);                    /* h2o will read its next request */
-struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r); /* while it has one */
-#define KL_NET__SHORT_BODY ((uint64_t)64 << 10)                        /* that h2o takes from anybody */
-/* The next piece of the body, appended to `out`; then `next`, on the loop. While conn->body.waits there is
- * more. KL_E_CANCELLED: the client has gone; KL_E_TIMEOUT: it sends next to nothing; KL_E_INVALID_INPUT. */
+/* Starts inspecting the requests of a new connection. Call it after h2o has begun to read from the socket. */
+void kl_net__body_watch(struct kl_net__conn *c);
+/* Schedules the inspection of the connection's next request. Called when a response is complete. */
+void kl_net__body_answered(struct kl_net__conn *c);
+/* Returns the request's connection. r->req must not be NULL. */
+struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r);
+#define KL_NET__SHORT_BODY ((uint64_t)64 << 10) /* largest body that h2o buffers before authentication */
+/* Appends the next piece of the body to `out`, then calls `next` on the event loop. More pieces follow while
+ * conn->body.has_more is set. `next` receives KL_E_CANCELLED if the client has disconnected, KL_E_TIMEOUT if the client
+ * sends too slowly, and KL_E_INVALID_INPUT if the chunked encoding is invalid. */
 void kl_net__body_next(
     struct kl_net__request *r, struct kl_buf *out, void (*next)(struct kl_net__request *r, enum kl_rc rc));
-enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err); /* what `next` was told, in words */
-void kl_net__body_stop(struct kl_net__request *r);                /* nobody waits for the next piece any more */
-void kl_net__body_cancel(struct kl_net__request *r); /* whoever waits for a piece hears that the client has gone */
-/* An answer begins: the rest of the body is not wanted. */
+/* Sets *err to the message for an error code that kl_net__body_next passed to its callback. Returns rc. */
+enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err);
+void kl_net__body_stop(struct kl_net__request *r); /* Stops a pending kl_net__body_next without running its callback. */
+/* Makes a pending kl_net__body_next fail as if the client had disconnected. */
+void kl_net__body_cancel(struct kl_net__request *r);
+/* Discards the unread part of the body when a response begins. If there is such a part, the connection closes after the
+ * response. */
 void kl_net__body_abandon(struct kl_net__request *r);
-/* The connection is closed: whoever still sends on it gets to read its last answer. */
+/* Closes a socket gradually: discards its input for a while, so that a client that is still sending can read the last
+ * response. Takes ownership of `fd`. */
 void kl_net__linger(struct kl_net__loop *l, int fd);
+/* Closes all lingering sockets of the loop immediately. */
 void kl_net__linger_end(struct kl_net__loop *l);
 
-/* ==== whole_body.c: bodies that are not short ==== */
-/* `work` runs in the query pool, and touches only memory of the request's own; then `worked`, on the loop. */
+/* ==== whole_body.c: work on long bodies in the query pool ==== */
+/* Holds the request, runs `work` in the query pool, and then runs `work_done` on the event loop unless the client has
+ * disconnected. `work` may access only memory that the request owns. */
 void kl_net__in_pool(
     struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*worked)(struct kl_net__request *r));
 
-/* ==== answer.c ==== */
+/* ==== response.c ==== */
+/* Adds a response header. The value is copied, but the name must outlive the response. */
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value);
-void kl_net__add_retry(struct kl_net__request *r); /* Retry-After */
-/* Sends r->out. NULL content type: no body. The last thing done with a request. */
+void kl_net__add_retry(struct kl_net__request *r); /* Adds a Retry-After header with the value of r->retry_s. */
+/* Sends the response with r->out as its body, or without a body if content_type is NULL. The request must not be used
+ * afterward. */
 void kl_net__respond(struct kl_net__request *r, int status, const char *content_type);
+/* Sends r->out as a JSON response, or a 500 error if the buffer could not be written. */
 void kl_net__respond_json(struct kl_net__request *r, int status);
-/* The same with status 200. `unread` is called when the client cannot get it: it has gone, or goes on the way. */
+/* Sends r->out as a JSON response with status 200. Calls `on_undelivered` if the response cannot be delivered, for
+ * example because the client disconnects before or during the transfer. */
 void kl_net__respond_watched(struct kl_net__request *r, void (*unread)(struct kl_net__request *r));
-/* Status and headers of a body of `length` bytes, which the generator's owner sends. */
+/* Starts a response by setting its status and headers. The caller then sends the body of `length` bytes through
+ * `generator`. */
 void kl_net__start_response(
     struct kl_net__request *r, int status, const char *content_type, size_t length, h2o_generator_t *generator);
-bool kl_net__wants_body(const struct kl_net__request *r); /* no HEAD */
-/* An error_response of api/messages.def. */
+bool kl_net__wants_body(const struct kl_net__request *r); /* Returns true unless the method is HEAD. */
+/* Responds with an error_response of api/messages.def. */
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message);
-/* A sql_failure, or an error_response when r->auth_envelope. */
+/* Responds with the error as a sql_failure, or as an error_response if r->auth_envelope is set. */
 void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err);
 /* Logs an internal error, and replaces its text with the request id unless the caller is an administrator. */
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
-/* Its result is ready. Returns the microseconds since its arrival, rounded up if policies applied to it. */
+/* Records the time at which the result was ready. Returns the microseconds since the request arrived, rounded up if
+ * policies applied to it. */
 int64_t kl_net__end(struct kl_net__request *r, int64_t now_ns);
-/* For system.requests: it is about to be answered. Success of a request with SQL: code and message are empty. */
+/* Records the request for system.requests, just before the response is sent. `code` and `message` are empty on
+ * success. */
 void kl_net__ended(struct kl_net__request *r, int status, const char *code, const char *message);
-/* It ends, or has ended, with this error. */
+/* Counts an error response in the loop's metrics. */
 static inline void kl_net__count_error(struct kl_net__request *r, enum kl_rc rc) {
     kl_count(&r->loop->counts.errors[rc], 1);
 }
+
+/* Returns true if the CORS configuration allows requests from `origin`. */
 bool kl_net__origin_allowed(const struct kl_net *n, struct kl_slice origin);
+/* Responds to a CORS preflight (OPTIONS) request. */
 void kl_net__preflight(struct kl_net__request *r);
-/* A filter that gives h2o's own errors the shape of ours. */
+/* Installs a filter that rewrites the errors that h2o generates into this server's JSON format. */
 void kl_net__install_error_filter(h2o_pathconf_t *path);
 
 /* ==== whole_body.c ==== */
-/* Whoever sends it is known: takes the body, unless it is wanted in pieces, then calls r->authenticated. */
+/* Continues a request after authentication. Reads and decompresses the whole body, unless the endpoint reads it in
+ * pieces, and then calls r->authenticated. */
 void kl_net__body_begin(struct kl_net__request *r);
 
 /* ==== limits.c ==== */
-/* False when the server is stopping; then it has answered: what comes now must not reach the engine. */
+/* Returns true if the server is accepting work. During shutdown it sends an error response and returns false, because
+ * new requests must not reach the engine. */
 bool kl_net__serving(struct kl_net__request *r);
-/* The error that a client is told. What ends because the server stops can be tried again, and says so, whichever part
- * of the engine noticed it. */
+/* Returns the error code to report to the client. If the shutdown canceled the request, the error is replaced with the
+ * retryable KL_E_SHUTTING_DOWN, regardless of which part of the engine noticed the cancellation. */
 enum kl_rc kl_net__told(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
-/* Limits per address; false when it answers, which may be later. */
+/* Applies the per-address request rate limit. Returns false if the request is rejected; the response is then sent after
+ * a delay. */
 bool kl_net__admit(struct kl_net__request *r);
-/* One more authentication attempt from this address: false when there were too many. */
+/* Counts an authentication attempt from this address. Returns false if the address has exceeded its rate limit. */
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
 
-/* ==== fresh.c: waiting until this server has what its cluster has committed ==== */
+/* ==== read_barrier.c: waiting until this node has applied what the cluster has committed ==== */
+/* Returns true if this node can read without a read barrier: it is a single server, or a leader that holds its
+ * lease. */
 bool kl_net__loop_is_fresh(const struct kl_net__loop *l);
+/* Returns true if the request needs no read barrier or has already passed one. */
 bool kl_net__is_fresh(const struct kl_net__request *r);
-/* Calls `next` then, or answers that there is no leader. */
+/* Calls `next` on the event loop once the read barrier completes. Responds with an error instead if the cluster has no
+ * leader. */
 void kl_net__when_fresh(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 
-/* ==== introduce.c: keys and accounts for the tokens of identity providers ==== */
+/* ==== oidc_resolve.c: fetching keys and creating accounts for the tokens of identity providers ==== */
 struct kl_net__introduction {
-    struct kl_oidc_job job; /* has the outcome */
+    struct kl_oidc_job job; /* the OIDC job; holds the result */
     struct kl_arena arena;
     struct kl_net__loop *loop;
     bool fresh;
-    void (*done)(struct kl_net__introduction *in); /* on the loop, never within the call; it is freed afterwards */
+    /* runs on the event loop, never synchronously; the task is freed when it returns */
+    void (*done)(struct kl_net__introduction *in);
     void *ctx;
 };
-/* For a job that the caller gives to oidc/. Whom that finds gets an account. */
+/* Creates a task whose job the caller passes to a function of oidc/. If the job verifies an identity, its account is
+ * created or updated as needed before `done` runs. */
 struct kl_net__introduction *kl_net__introduction_new(
     struct kl_net__loop *l, void (*done)(struct kl_net__introduction *in), void *ctx);
-/* For a provider's token that was refused. After a success it is worth checking again. */
+/* Fetches the keys and creates the account that a rejected provider token may need, then calls `done`, which may be
+ * NULL. If the job succeeded, the caller should check the token again. */
 void kl_net__introduce(
     struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__introduction *in), void *ctx);
-/* The same, once for a request: then `next`, or it answers with the error. False: there is nothing to wait for. */
+/* Runs kl_net__oidc_resolve for a request, then calls `next` or responds with the error. Returns false and does nothing
+ * if the token is not from an identity provider, or if this request has already been resolved. */
 bool kl_net__introduce_request(
     struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r));
 
-/* ==== authenticate.c: who sends a request ==== */
-/* Fills r->session and calls `next`, now or (Basic) when the password was checked; or answers with the error. */
+/* ==== authenticate.c: identifying the sender of a request ==== */
+/* Authenticates a user, fills in r->session and calls `next`, either immediately or later on the event loop. Responds
+ * with an error if authentication fails. */
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* The same for what a page links to, which can send no header: the cookie of a login will do. For GET alone. The cookie
- * is SameSite=Strict, so no other site can use it; the answer must say that it is private. */
+/* Works like kl_net__authenticate, but also accepts the login cookie, because a link in a page cannot send headers. Use
+ * it only for GET. The cookie is SameSite=Strict, so other sites cannot use it. The response must be marked as
+ * private. */
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* The same for the token of an agent, and no other: r->session.agent is set. */
+/* Works like kl_net__authenticate, but accepts only agent tokens. Sets r->session.agent. */
 void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* The same for an agent or a person. */
+/* Works like kl_net__authenticate, but accepts both agents and users. */
 void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-enum kl_rc kl_net__check_caller(struct kl_exec *x); /* of struct kl_exec */
+/* Checks that the request's token is still valid. This is the check_caller callback of struct kl_exec. */
+enum kl_rc kl_net__check_caller(struct kl_exec *x);
 struct kl_net__identity {
-    struct kl_slice user, claims; /* from the arena; claims: at most KL_CLAIMS_MAX bytes */
+    struct kl_slice user, claims; /* allocated in the arena; the claims have at most KL_CLAIMS_MAX bytes */
     struct kl_grant grant;
-    int64_t expires_s;  /* INT64_MAX: never */
-    bool has_new_email; /* an identity provider has changed the user's address; kl_net__introduce stores it */
+    int64_t expires_s;  /* expiry in seconds since 1970; INT64_MAX means never */
+    bool has_new_email; /* an identity provider has changed the user's email address; kl_net__oidc_resolve stores it */
 };
+/* Verifies a user's bearer token, using the loop's session cache, and stores the identity in *ret. The root token is
+ * accepted only if `local` is true. Agent tokens are rejected. */
 enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err);
 
-/* ==== login.c: who is at the other end of a connection that stays open ==== */
+/* ==== login.c: the authenticated user of a long-lived connection ==== */
 struct kl_net__login {
-    int64_t expires_s;          /* INT64_MAX: never; the local root token */
-    uint64_t generation;        /* of the tokens when it was found to hold */
-    uint64_t claims_generation; /* the same, when a WebSocket took its claims last */
+    int64_t expires_s;          /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
+    uint64_t generation;        /* token generation at which the login was last found valid */
+    uint64_t claims_generation; /* token generation at which a WebSocket last refreshed the claims */
     struct kl_grant grant;
     uint16_t claims_len;
     uint8_t user_len;
-    char user[]; /* then the claims */
+    char user[]; /* the user id, followed by the claims */
 };
-/* generation: of the tokens, when `who` was known to hold. free() it. */
+/* Creates a login for an identity that was valid at the given token generation. The caller frees it with free(). */
 struct kl_net__login *kl_net__login_of(const struct kl_net__identity *who, uint64_t generation);
-/* Checks a token. free() it. */
+/* Verifies a token and creates a login for it. The caller frees *ret with free(). */
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err);
+/* Returns the user id, borrowed from the login. */
 struct kl_slice kl_net__login_user(const struct kl_net__login *login);
+/* Returns the claims, borrowed from the login. */
 struct kl_slice kl_net__login_claims(const struct kl_net__login *login);
-/* Costs nothing while no user and no revocation has changed. Not its expiry. */
+/* Returns whether the login is still valid, stale or revoked. Reads the store only if users or revocations have changed
+ * since the last check. Does not check the expiry time. */
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login);
 
-/* ==== download.c: answers that may be larger than memory ==== */
+/* ==== download.c: responses that may be larger than memory ==== */
 struct kl_net__download;
 struct kl_net__source {
-    /* In the query pool. The first sets `size`, and leaves nothing open after an error. `read` appends at least a byte.
-     */
+    /* These callbacks run in the query pool. `open` sets d->size, and must leave nothing open if it fails. `read` must
+     * append at least one byte. */
     enum kl_rc (*open)(struct kl_net__download *d, struct kl_err *err);
     enum kl_rc (*read)(
         struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err);
     void (*close)(struct kl_net__download *d);
-    /* On the loop. Adds headers and returns the type; answers that it cannot be read. */
+    /* These callbacks run on the event loop. `describe` adds headers and returns the content type. `fail` sends the
+     * error response if the source cannot be read. */
     const char *(*describe)(struct kl_net__download *d);
     void (*fail)(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err);
 };
@@ -480,254 +554,342 @@ struct kl_net__download {
     struct kl_turn turn;
     struct kl_net__request *r;
     const struct kl_net__source *source;
-    struct kl_slice payer; /* whose memory and turns it takes; empty: the session's */
-    struct kl_slice range; /* as it was asked for */
+    struct kl_slice payer; /* user who is charged for the memory and the pool time; empty means the session's user */
+    struct kl_slice range; /* value of the Range header */
     bool open, part;
-    bool wanted; /* no HEAD */
+    bool wanted; /* false for a HEAD request */
     enum kl_rc rc;
-    uint64_t size, at, end; /* of the whole; what is left to send */
+    uint64_t size, at, end; /* total size, and the byte range that remains to be read */
 };
-/* Answers the request. d is zero but for `payer`, and lives in its arena. */
+/* Responds to the request with the content of `source`. `d` must be allocated in the request's arena and be zeroed,
+ * except for `payer`. */
 void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, const struct kl_net__source *source);
 
-/* ==== upstream.c: requests to other servers of the cluster ==== */
+/* ==== upstream.c: HTTP requests to other nodes of the cluster ==== */
 struct kl_net__call {
-    struct kl_net__link link; /* loop->calls, while it waits for a connection */
+    struct kl_net__link link; /* entry in loop->calls while the call waits for a connection */
     struct kl_net__loop *loop;
     struct kl_url url;
-    struct kl_slice head, body; /* until `done` */
-    /* When what was sent is on its way: there is more of the body, for kl_net__call_send. NULL: there is not. */
+    struct kl_slice head, body; /* bytes of the request; must stay valid until `done` runs */
+    /* Called when the previous bytes have been written; it must supply more of the body with kl_net__call_send. NULL if
+     * `body` is the whole body. */
     void (*more)(struct kl_net__call *c);
-    /* KL_OK: `answer` is there until it returns. Never called within kl_net__call. */
+    /* Completion callback; never called from within kl_net__call. On KL_OK, `response` is valid until the callback
+     * returns. */
     void (*done)(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *err);
     const struct kl_http *answer;
-    bool sent, body_sent;              /* sent: the server may have got something of it */
-    struct kl_net__upstream *upstream; /* while it lasts */
+    bool sent, body_sent;              /* `sent` means that the other node may have received part of the request */
+    struct kl_net__upstream *upstream; /* connection in use while the call is in progress */
 };
+/* Sends the request on an idle or new connection, or queues it until a connection is available. The result is passed to
+ * c->done. */
 void kl_net__call(struct kl_net__call *c);
-void kl_net__call_send(struct kl_net__call *c, struct kl_slice bytes, bool last); /* bytes: until `more` or `done` */
-void kl_net__call_cancel(struct kl_net__call *c);     /* `done` will not be called. Also after it */
-void kl_net__upstreams_close(struct kl_net__loop *l); /* the idle ones; from then on none is kept */
+/* Sends another piece of the body. `bytes` must stay valid until `more` or `done` is called. */
+void kl_net__call_send(struct kl_net__call *c, struct kl_slice bytes, bool last);
+/* Cancels the call, so that `done` will not be called. Safe to call after the call has completed. */
+void kl_net__call_cancel(struct kl_net__call *c);
+/* Closes the idle connections at shutdown. A stopping loop does not keep connections for reuse. */
+void kl_net__upstreams_close(struct kl_net__loop *l);
 
 /* ==== forward.c: requests that only the leader of the cluster can run ==== */
+/* Creates the TLS context and derives the signing keys for forwarding. Does nothing without a cluster. */
 void kl_net__forward_init(struct kl_net *n);
-/* Another server leads, and no member has passed the request on. Notes when that was. */
+/* Returns true if the request can be forwarded: this node is not the leader, the method is not GET or HEAD, and no
+ * other node has forwarded the request. Records the current term in r->term. */
 bool kl_net__may_forward(struct kl_net__request *r);
-/* Answers with what the leader answers. The body must be there, or not have been touched. */
+/* Forwards the request to the leader and relays its response. The body must be either completely read or not read at
+ * all. */
 void kl_net__forward(struct kl_net__request *r);
-bool kl_net__forward_if_named(struct kl_net__request *r); /* the same by X-Kalam-Node. False: it is for this server */
-bool kl_net__is_for_leader(
-    const struct kl_net__request *r); /* a member has passed it on, taking this server for that */
-/* X-Kalam-Forwarded says whose request it is. False: it is not a member's. */
+/* Forwards the request to the node that X-Kalam-Node names, or rejects an invalid header. Returns false if this node
+ * should handle the request. */
+bool kl_net__forward_if_named(struct kl_net__request *r);
+/* Returns true if another node forwarded the request because it considers this node the leader. */
+bool kl_net__is_for_leader(const struct kl_net__request *r);
+/* Verifies the X-Kalam-Forwarded header and adopts the client details that it carries. Returns false if it is not
+ * validly signed by a node of this cluster. */
 bool kl_net__take_claim(struct kl_net__request *r);
 
-/* ==== move.c: clients that go on at another server ==== */
-bool kl_net__is_filling(const struct kl_net *n); /* its store is empty or old, and nothing is answered from it */
-struct kl_net__move kl_net__due_move(struct kl_net__loop *l); /* now and then, while there are WebSockets */
+/* ==== move.c: asking clients to move to another server ==== */
+/* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer
+ * completes. */
+bool kl_net__is_filling(const struct kl_net *n);
+/* Returns which clients should be asked to move now. Called periodically while the loop has WebSockets. */
+struct kl_net__move kl_net__due_move(struct kl_net__loop *l);
 
-/* ==== incarnation.c: what clients are told of the cluster ==== */
+/* ==== incarnation.c: cluster information for clients ==== */
 struct kl_net__cluster {
-    struct kl_msg_cluster said; /* borrows from the rest */
+    struct kl_msg_cluster said; /* message for the client; points into the other fields */
     char id[12], query[40];
     struct kl_cluster_state state;
     struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_cluster_state *)0)->members)];
 };
-void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret); /* only in a cluster */
-bool kl_net__refuse_if_outdated(struct kl_net__request *r); /* true: the client has seen a later incarnation */
+/* Fills in the cluster description that auth_success carries. Must be called only in a cluster. */
+void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret);
+/* Responds with an error and returns true if the client has seen a later incarnation of the cluster than this node
+ * has. */
+bool kl_net__refuse_if_outdated(struct kl_net__request *r);
 
-/* ==== transport.c: a connection that left HTTP behind, whatever it speaks ==== */
+/* ==== transport.c: byte transport for connections that no longer use HTTP ==== */
 struct kl_net__transport;
-/* The protocol that is spoken on it. Each call may close the transport. */
+/* Callbacks of the protocol that runs on a transport. Each callback may close the transport. */
 struct kl_net__transport_ops {
-    void (*input)(struct kl_net__transport *w, const char *bytes, size_t n); /* gone after the call */
-    void (*writable)(struct kl_net__transport *w); /* more can be sent; also without being waited for */
-    void (*gone)(struct kl_net__transport *w);     /* nothing will come any more, or reach the peer */
-    bool answers; /* its clients wait for answers, which carry the acknowledgements: none is sent by itself */
+    /* bytes have arrived; they are valid only during the call */
+    void (*input)(struct kl_net__transport *w, const char *bytes, size_t n);
+    /* more bytes can be sent; may be called even if the protocol is not waiting for it */
+    void (*writable)(struct kl_net__transport *w);
+    void (*gone)(struct kl_net__transport *w); /* the connection is closed or broken in both directions */
+    bool answers; /* clients wait for responses, which carry the TCP acknowledgments, so no immediate ACK is needed */
 };
 struct kl_net__transport {
-    struct kl_net__loop *loop; /* this and ops: set before it is opened */
+    struct kl_net__loop *loop; /* must be set, like `ops`, before the transport is opened */
     const struct kl_net__transport_ops *ops;
-    struct kl_net__relay *relay; /* NULL: we have the descriptor ourselves */
+    struct kl_net__relay *relay; /* state for I/O through h2o; NULL if the transport owns the descriptor */
     int fd;
     bool waiting, paused;
 };
+/* Creates the loop's epoll instance and read buffer for transports. Fails with KL_E_NOMEM if no descriptor is
+ * available. */
 enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err);
-void kl_net__transports_close(struct kl_net__loop *l); /* its memory goes after the loop */
-/* Takes the socket; what it has read already stays with the caller. */
+/* Closes the loop's epoll instance. The caller frees l->transports after the loop has been freed. */
+void kl_net__transports_close(struct kl_net__loop *l);
+/* Takes ownership of the socket. The caller must handle any input that the socket has already buffered. */
 void kl_net__transport_open(struct kl_net__transport *w, h2o_socket_t *sock);
-/* The same while h2o still has the socket, which it has to close next. False: no descriptor is left. */
+/* Opens the transport on a duplicate of the socket's descriptor. h2o keeps the socket and must close it next. Returns
+ * false if no descriptor is available. */
 bool kl_net__transport_share(struct kl_net__transport *w, h2o_socket_t *sock);
-void kl_net__transport_read(struct kl_net__transport *w, bool read); /* whether `input` is called; of a shared one */
+/* Pauses or resumes calls to `input`. Only for a transport that was opened with kl_net__transport_share. */
+void kl_net__transport_read(struct kl_net__transport *w, bool read);
+/* Closes the connection and discards its pending events. Does not free `w`. */
 void kl_net__transport_close(struct kl_net__transport *w);
-/* As many bytes as go at once, 0 or more; -1: nothing will any more. */
+/* Sends as many bytes as possible without blocking. Returns their number, which may be 0, or -1 if the connection is
+ * broken. */
 ssize_t kl_net__transport_send(struct kl_net__transport *w, struct iovec *iov, size_t n);
-/* Whether `writable` shall be called when more goes. */
+/* Sets whether `writable` is called when the socket can accept more bytes. */
 void kl_net__transport_wait(struct kl_net__transport *w, bool wait);
-bool kl_net__transport_busy(const struct kl_net__transport *w); /* it waits, or h2o still writes */
-/* Everything was sent. True: the peer is told so, and `gone` follows when it has hung up. */
+/* Returns true if the transport is waiting to become writable, or if h2o is still writing for it. */
+bool kl_net__transport_busy(const struct kl_net__transport *w);
+/* Shuts down the sending direction after all output has been sent. Returns true on success; `gone` is then called when
+ * the peer closes its side. */
 bool kl_net__transport_end(struct kl_net__transport *w);
 
-/* ==== ws_send.c: what a WebSocket sends ==== */
+/* ==== ws_send.c: WebSocket output ==== */
 struct kl_net__ws {
     struct kl_net__transport transport;
-    struct kl_net__link link;       /* loop->wheel */
-    struct kl_live_client *client;  /* NULL: not authenticated, or not any more */
+    struct kl_net__link link;       /* entry in loop->wheel */
+    struct kl_live_client *client;  /* live query client; NULL unless the connection is currently authenticated */
     struct kl_net__login *login;    /* NULL until authenticated */
-    struct kl_ws_parser *parser;    /* NULL: between two messages */
-    struct kl_net__ws_out *out;     /* NULL: nothing waits to be sent */
-    struct kl_net__ws_queue *queue; /* NULL: no message waits for the cluster */
+    struct kl_ws_parser *parser;    /* parser of a partly received message; NULL between messages */
+    struct kl_net__ws_out *out;     /* unsent output, or NULL */
+    struct kl_net__ws_queue *queue; /* messages that wait for a read barrier or for OIDC resolution, or NULL */
     struct kl_ip ip;
-    uint32_t since_s;           /* since when we wait: for authentication, or for the peer's close */
-    uint32_t heard_s, pinged_s; /* all in seconds since the server started */
-    uint32_t rate_s, rate_n;    /* messages in this second */
+    uint32_t since_s; /* start of the wait for authentication or for the peer's close frame */
+    /* times of the last input and the last ping; like since_s, in seconds since the server started */
+    uint32_t heard_s, pinged_s;
+    uint32_t rate_s, rate_n; /* current second, and the number of messages received in it */
     bool local : 1;
-    bool gzip : 1;        /* asked for: what reads messages as they come, as JSON, never gets it */
-    bool no_gzip : 1;     /* refused in the address, whatever `authenticate` says */
-    bool relayed : 1;     /* by a proxy */
-    bool closing : 1;     /* our close frame is queued */
-    bool peer_closed : 1; /* nothing that it says counts any more */
-    bool ended : 1;       /* everything is said: it has to hang up */
+    bool gzip : 1;        /* the client requested compression; clients that expect plain JSON never get it */
+    bool no_gzip : 1;     /* the URL disabled compression, which overrides the `authenticate` message */
+    bool relayed : 1;     /* the client is behind a proxy */
+    bool closing : 1;     /* the server's close frame has been queued */
+    bool peer_closed : 1; /* further input from the peer is ignored */
+    bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
     bool dead : 1;
-    bool consumes : 1; /* loop->consumers has something for it */
-    bool moves : 1;    /* it goes to another server when it is asked to: counted in net->n_moving */
+    bool consumes : 1; /* the connection has an entry in loop->consumers */
+    bool moves : 1;    /* the client moves to another server on request; counted in net->n_moving */
 };
-/* Queues a frame before those of live queries; it goes with the next flush. */
+/* Queues a frame ahead of those in the live client's queue. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
+/* Queues a close frame with the given code and reason. */
 void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
-/* Sends one batch, unless the socket has had enough. May mark the connection as dead. */
+/* Sends one batch of frames unless the socket is full. May mark the connection as dead. */
 void kl_net__ws_flush(struct kl_net__ws *ws);
-/* The same when the socket has room again. */
+/* Sends one batch of frames when the socket has become writable again. */
 void kl_net__ws_send_on(struct kl_net__ws *ws);
+/* Discards and frees all unsent output. */
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
-/* Ends its subscriptions and consumers. */
+/* Closes the connection's live client, which ends its subscriptions, and ends its topic consumers. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
 
-/* ==== topic_json.c: messages of topics, for HTTP and WebSocket ==== */
-/* Appends it to a list. */
+/* ==== topic_json.c: JSON encoding of topic messages, for HTTP and WebSocket ==== */
+/* Appends a message to the JSON array that is being written to `out`. Fails with KL_E_TOO_LARGE if the buffer is
+ * full. */
 enum kl_rc kl_net__put_topic_message(
     struct kl_buf *out, struct kl_slice topic, const struct kl_message *m, struct kl_err *err);
-/* "Latest", "Earliest" or {"Offset": n}; empty: Latest. */
+/* Parses a consumer's start position into `x`: "Latest", "Earliest" or {"Offset": n}. Empty input means Latest. */
 enum kl_rc kl_net__read_topic_start(struct kl_slice json, struct kl_topic_request *x, struct kl_err *err);
 
-/* ==== ws_consume.c: consumers of topics on a WebSocket ==== */
-/* The request says topic, group, partition, start and max_held. The socket has a live client. */
+/* ==== ws_consume.c: topic consumers on a WebSocket ==== */
+/* Starts a consumer, replacing any consumer with the same id. `request` supplies topic, group, partition, start and
+ * max_held, and is copied. The connection must have a live client. */
 void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request);
-/* ACK or NACK: partition, offset, upto, delay_ms. */
+/* Submits an ACK or NACK for the consumer `id`. `request` supplies partition, offset, upto and delay_ms, and is
+ * copied. */
 void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request);
+/* Ends the consumer `id` if it exists. The messages that it holds are returned to its group. */
 void kl_net__ws_end_consumer(struct kl_net__ws *ws, struct kl_slice id);
+/* Ends all consumers of the connection. */
 void kl_net__ws_end_consumers(struct kl_net__ws *ws);
-/* Asks for messages, unless enough waits to be sent. */
+/* Requests more messages for each idle consumer, unless the connection's output queue is full. */
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
 
-/* ==== ws_timer.c: when a WebSocket is looked at ==== */
-struct kl_net__wheel *kl_net__wheel_new(void); /* free() it */
+/* ==== ws_timer.c: periodic checks of WebSockets ==== */
+struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
+/* Starts the loop's WebSocket timer unless it is already running. */
 void kl_net__ws_start_timer(struct kl_net__loop *l);
-/* After every change that makes something due earlier. */
+/* Schedules the connection's next check. Call it after every change that brings a deadline forward. */
 void kl_net__ws_schedule(struct kl_net__ws *ws);
-/* `visit` may destroy it. */
+/* Calls `visit` for every WebSocket of the loop. `visit` may destroy the connection. */
 void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws));
 
-/* ==== ws_messages.c: what its messages mean ==== */
-/* Carries it out, now or when this server is fresh. limit: the size that a message may have. */
+/* ==== ws_messages.c: handling of incoming WebSocket messages ==== */
+/* Handles a text message, or queues it until this node has caught up with the cluster. `limit` is the maximum message
+ * size, from which the queue's limit is derived. */
 void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+/* Discards the queued messages of a connection that is being destroyed. */
 void kl_net__ws_drop_queue(struct kl_net__ws *ws);
+/* Queues an `error` message for the subscription `id`. */
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message);
-/* Answers auth_error and closes, with this reason. */
+/* Sends auth_error with `message`, and closes the connection with `reason`. */
 void kl_net__ws_refuse(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
-/* Token from the upgrade request or an authenticate message; answers auth_success, or auth_error and closes. */
+/* Authenticates with a token from the upgrade request or from an `authenticate` message. Sends auth_success, or sends
+ * auth_error and closes the connection. */
 void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token);
-/* The token has not expired and the login holds; else it says so, and may close. */
+/* Checks that the token has not expired and that the login is still valid. If not, notifies the client and may close
+ * the connection. */
 void kl_net__ws_recheck(struct kl_net__ws *ws);
 
-/* ==== ws.c: a WebSocket from its handshake to its end ==== */
+/* ==== ws.c: WebSocket handshake, input and shutdown ==== */
 extern const struct kl_live_client_ops kl_net__ws_ops;
 /* Returns whether a message that has not arrived completely is charged to the memory budget. */
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 /* Returns whether the budget evicts that message: see kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
-/* At the end of every callback: sends what was queued. The connection may be gone after it. */
+/* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
+ * must not be used afterward. */
 void kl_net__ws_settle(struct kl_net__ws *ws);
+/* Returns the number of seconds since the server started. */
 uint32_t kl_net__now_s(const struct kl_net__loop *l);
-/* Queues a close frame and stops everything else. */
+/* Queues a close frame and ends the connection's subscriptions and consumers. Idempotent. */
 void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
-/* Asks the clients that know other servers to go there within that time. */
+/* Asks a share of the clients that know other servers to move there within move.within_ms. */
 void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move);
+/* Starts to close every WebSocket of the loop with code 1001. */
 void kl_net__ws_stop_all(struct kl_net__loop *l);
-void kl_net__ws_hang_up(struct kl_net__loop *l); /* those that have nothing more to send */
+void kl_net__ws_hang_up(struct kl_net__loop *l); /* Destroys the loop's WebSockets that have no output left to send. */
+/* Destroys all WebSockets of the loop immediately. */
 void kl_net__ws_free_all(struct kl_net__loop *l);
 
-/* ==== pg_door.c: PostgreSQL's protocol; net/pg.h has the rest ==== */
-void kl_net__pg_open(struct kl_net__conn *from); /* with what h2o has read; h2o closes its socket next */
-void kl_net__pg_look(struct kl_net__loop *l);    /* ends the sessions whose time has come, or whose server stops */
+/* ==== pg_connection.c: PostgreSQL protocol connections; see net/pg.h for the rest ==== */
+/* Takes over a connection, with the bytes that h2o has already read, as a PostgreSQL session. h2o must close its socket
+ * next. */
+void kl_net__pg_open(struct kl_net__conn *from);
+/* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
+void kl_net__pg_look(struct kl_net__loop *l);
+/* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */
 void kl_net__pg_free_all(struct kl_net__loop *l);
 
-/* ==== endpoints: each answers the request ==== */
+/* ==== endpoints: each one responds to the request ==== */
+/* Handles GET /v1/ws: validates the handshake and upgrades the connection to a WebSocket. */
 void kl_net__ws_upgrade(struct kl_net__request *r);
-void kl_net__sink_init(struct kl_net__request *r); /* result.c: results of statements become the answer's body */
-/* The results as they stand in the body, and the same body again: for requests that happen once. */
+/* Prepares r->sink to write statement results into the response body (result.c). */
+void kl_net__sink_init(struct kl_net__request *r);
+/* Returns the results written to the response body so far, which the engine stores for an idempotent request. The slice
+ * is borrowed from the body. */
 struct kl_slice kl_net__answered(struct kl_exec *x);
+/* Replaces the response body with the stored results of an earlier request that had the same Idempotency-Key. */
 void kl_net__answer_again(struct kl_exec *x, struct kl_slice answered);
-void kl_net__sql(struct kl_net__request *r); /* sql_route.c */
-/* Parts of it, for requests with files. The statements of a body, ready to run; the answer to them; unqualified names
- * are looked for in ns from now on. */
+void kl_net__sql(struct kl_net__request *r); /* Handles POST /v1/api/sql (sql_route.c). */
+/* Prepares r->exec to run the statements of `body`. The endpoints for uploads and COPY use it too. */
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err);
+/* Releases the request and responds with its results or its error. This is the completion callback of r->exec. */
 void kl_net__sql_done(struct kl_exec *x);
+/* Sets the namespace in which unqualified names are resolved, folded to lowercase. An empty `ns` changes nothing. */
 enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, struct kl_err *err);
-void kl_net__multipart(struct kl_net__request *r, struct kl_slice body); /* upload.c */
-bool kl_net__allowed_rate(struct kl_net__request *r); /* one more query of its user; else it has answered */
-void kl_net__copy(struct kl_net__request *r);         /* copy_route.c */
-void kl_net__file(struct kl_net__request *r);         /* file_route.c */
-void kl_net__auth_login(struct kl_net__request *r);   /* auth_route.c */
+/* Handles a multipart SQL request with files (upload.c). `body` is the part that has already been received. */
+void kl_net__multipart(struct kl_net__request *r, struct kl_slice body);
+/* Counts a query against the user's rate limit. Responds with an error and returns false if the limit is exceeded. */
+bool kl_net__allowed_rate(struct kl_net__request *r);
+void kl_net__copy(struct kl_net__request *r);       /* Handles POST /v1/api/copy (copy_route.c). */
+void kl_net__file(struct kl_net__request *r);       /* Handles GET /v1/files/... (file_route.c). */
+void kl_net__auth_login(struct kl_net__request *r); /* Handles POST /v1/api/auth/login (auth_route.c). */
+/* Handles POST /v1/api/auth/code: issues a one-time login code in exchange for the local root token. */
 void kl_net__auth_code(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/refresh: exchanges a refresh token for new tokens. */
 void kl_net__auth_refresh(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/logout: revokes the caller's tokens and clears the cookies. */
 void kl_net__auth_logout(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/password: changes the caller's password and returns new tokens. */
 void kl_net__auth_password(struct kl_net__request *r);
+/* Handles GET /v1/api/auth/me: returns the caller's account. */
 void kl_net__auth_me(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/setup: sets up the first administrator. */
 void kl_net__auth_setup(struct kl_net__request *r);
+/* Handles GET /v1/api/auth/status: reports whether setup is needed, and lists the identity providers. */
 void kl_net__auth_status(struct kl_net__request *r);
-/* Begins a request that counts as an attempt to log in. False: it has answered. */
+/* Starts a request that counts as a login attempt. Responds with an error and returns false if the address has made too
+ * many attempts or the server is stopping. */
 bool kl_net__admit_login(struct kl_net__request *r);
-/* The same, and reads its JSON body. The texts stay while the request is held. */
+/* Calls kl_net__admit_login and parses the JSON body into *ret, whose strings live as long as the request. Returns
+ * false if an error response has been sent. */
 bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl_msg_shape *shape, void *ret);
-/* Gives r->auth to the engine. Without a `done` of its own it is answered as its kind is. */
+/* Holds the request and submits r->auth to the engine. If r->auth.done is NULL, the standard response for the
+ * operation's kind is sent. */
 void kl_net__submit_auth(struct kl_net__request *r);
-/* Sets the cookies of a login that has succeeded. The answer borrows from op and ret_user. */
+/* Sets the cookies of a successful login and returns the response message, which borrows from `op` and *ret_user. */
 struct kl_msg_login_response kl_net__login_response(
     struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user);
-/* code: as in struct kl_auth_op. */
+/* Responds with an authentication error. `code` is the error code from struct kl_auth_op, or NULL. */
 void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err);
 
 /* ==== signup_route.c ==== */
+/* Handles POST /v1/api/auth/signup: registers an account with an email address and a password. */
 void kl_net__auth_signup(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/anonymous: creates an anonymous account and logs it in. */
 void kl_net__auth_anonymous(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/confirm: completes a sign-up with the token from the confirmation email. */
 void kl_net__auth_confirm(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/recover: sends a password reset email. */
 void kl_net__auth_recover(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/reset: sets a new password with the token from the reset email. */
 void kl_net__auth_reset(struct kl_net__request *r);
 
 /* ==== oidc_route.c ==== */
+/* Handles POST /v1/api/auth/authorize: returns the URL of an identity provider's login page. */
 void kl_net__auth_authorize(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/exchange: exchanges a provider's authorization code for tokens of this server. */
 void kl_net__auth_exchange(struct kl_net__request *r);
 
 /* ==== other endpoints ==== */
-void kl_net__health(struct kl_net__request *r); /* health.c */
+void kl_net__health(struct kl_net__request *r); /* Handles GET /health (health.c). */
+/* Handles GET /health/live, the liveness probe, which always succeeds. */
 void kl_net__health_live(struct kl_net__request *r);
+/* Handles GET /health/ready, the readiness probe. Responds with 503 and a reason if this node should not get
+ * traffic. */
 void kl_net__health_ready(struct kl_net__request *r);
+/* Handles GET /health/leader, which succeeds only on a leader that is serving requests. */
 void kl_net__health_leader(struct kl_net__request *r);
+/* Handles GET /v1/api/cluster/health. Only local callers get the list of nodes. */
 void kl_net__cluster_health(struct kl_net__request *r);
-void kl_net__metrics(struct kl_net__request *r);       /* metrics.c */
-void kl_net__export(struct kl_net__request *r);        /* export_route.c */
-void kl_net__stream(struct kl_net__request *r);        /* stream_route.c */
-void kl_net__mcp(struct kl_net__request *r);           /* mcp_route.c */
-void kl_net__topic_consume(struct kl_net__request *r); /* topic_route.c */
+void kl_net__metrics(struct kl_net__request *r);       /* Handles GET /metrics (metrics.c). */
+void kl_net__export(struct kl_net__request *r);        /* Handles GET /v1/exports/... (export_route.c). */
+void kl_net__stream(struct kl_net__request *r);        /* Handles all methods of /v1/streams/... (stream_route.c). */
+void kl_net__mcp(struct kl_net__request *r);           /* Handles POST /mcp (mcp_route.c). */
+void kl_net__topic_consume(struct kl_net__request *r); /* Handles POST /v1/api/topics/consume (topic_route.c). */
+/* Handles POST /v1/api/topics/ack: acknowledges one message, or all messages up to an offset. */
 void kl_net__topic_ack(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/nack: returns a message to its group for redelivery. */
 void kl_net__topic_nack(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/renew: extends the leases of messages that a consumer holds. */
 void kl_net__topic_renew(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/publish: appends a message to a topic. */
 void kl_net__topic_publish(struct kl_net__request *r);
-void kl_net__welcome(struct kl_net__request *r); /* welcome.c */
-void kl_net__openapi(struct kl_net__request *r); /* openapi.c */
-void kl_net__ui(struct kl_net__request *r);      /* ui.c */
+void kl_net__welcome(struct kl_net__request *r); /* Handles GET / (welcome.c). */
+void kl_net__openapi(struct kl_net__request *r); /* Handles GET /openapi.json (openapi.c). */
+void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). */
 
-/* ==== routes.c: which endpoint answers which path ==== */
+/* ==== routes.c: mapping of paths to endpoints ==== */
+/* Creates the request object, applies the common checks and dispatches to the endpoint. This is h2o's handler for every
+ * path, and always returns 0. */
 int kl_net__route(h2o_handler_t *handler, h2o_req_t *req);
 
 #endif

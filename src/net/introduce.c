@@ -1,11 +1,12 @@
-/* Somebody whom an identity provider vouches for, and whom this server may not know yet.
+/* OIDC resolution: obtains the keys and the account for a user whom an identity provider has authenticated, but whom
+ * this node may not know yet.
  *
- * A token is checked on the loop, with the keys and accounts that are there. When a provider's token fails that, an
- * introduction gets what may be missing, and the token is checked once more:
+ * A token is checked on the event loop, using only the keys and accounts that are already available. If a provider's
+ * token fails that check, an OIDC task runs these steps and the token is checked again:
  *
- *   the provider's thread   keys, or the exchange of a code
- *   net->provisions         the account or its new address, which in a cluster the leader writes
- *   the cluster             until this server has it */
+ *   the provider's thread   fetches keys, or exchanges an authorization code
+ *   net->provisions         creates the account or updates its email address (in a cluster, at the leader)
+ *   the read barrier        waits until this node has applied that write */
 #include "net/internal.h"
 
 #include "engine/users/provision.h"
@@ -42,8 +43,8 @@ static void await_account(struct kl_task *t) {
     kl_cluster_when_read(kl_engine_cluster(in->loop->net->o.engine), in->loop->loop, t, false, &in->fresh);
 }
 
-/* Creates the account or updates its address. If an update fails, the token is still valid, and the next request tries
- * again. Runs in net->provisions. */
+/* Creates the account or updates its email address. If an update fails, the token is still valid, and the next request
+ * tries again. Runs in net->provisions. */
 static void write_account(struct kl_task *t) {
     struct kl_net__introduction *in = introduction_of(t);
     struct kl_oidc_job *job = &in->job;
@@ -57,7 +58,7 @@ static void write_account(struct kl_task *t) {
     kl_loop_post(job->loop, t);
 }
 
-/* Returns true if the account of the verified identity has to be created, or has an outdated address. */
+/* Returns true if the account of the verified identity has to be created, or has an outdated email address. */
 static bool needs_write(struct kl_net__introduction *in) {
     const struct kl_net_options *o = &in->loop->net->o;
     struct kl_oidc_identity *who = &in->job.who;
@@ -101,14 +102,16 @@ struct kl_net__introduction *kl_net__introduction_new(
 void kl_net__introduce(
     struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__introduction *in), void *ctx) {
     struct kl_net__introduction *in = kl_net__introduction_new(l, done, ctx);
-    in->job.token = kl_arena_dup(&in->arena, token); /* one that is too long for it is refused as an empty one */
+    /* a token that is too long for the arena becomes empty, and is then rejected */
+    in->job.token = kl_arena_dup(&in->arena, token);
     in->job.token.len = in->job.token.ptr ? token.len : 0;
     kl_oidc_verify_later(l->net->o.oidc, &in->job);
 }
 
-/* ---- of a request ---- */
+/* ---- for HTTP requests ---- */
 
-/* A server that is being filled never has the account: the request goes on to another one. */
+/* Continues the request after its OIDC task. A node that awaits a snapshot transfer cannot have the account, so it
+ * continues even after an error, and the request is then forwarded. */
 static void resume_request(struct kl_net__introduction *in) {
     struct kl_net__request *r = in->ctx;
     if (!kl_net__request_release(r) || !kl_net__serving(r)) {

@@ -1,12 +1,12 @@
-/* Which requests are refused: too many from one address, and all of them once the server stops. */
+/* Admission control: rejects requests that exceed the per-address rate limits, and all requests during shutdown. */
 #include "net/internal.h"
 
 #include <stdio.h>
 
 #define REFUSE_AFTER_MS 100
 
-/* Each refusal is a function of its own: struct kl_err has 700 bytes, and clearing one costs more than the check that
- * seldom needs it. */
+/* Responds with the shutdown error. This is a separate function because clearing the 700 bytes of a struct kl_err costs
+ * more than the check, which rarely fails. */
 static void refuse_late(struct kl_net__request *r) {
     struct kl_err err = {0};
     kl_fail(&err, KL_E_SHUTTING_DOWN, "The server is shutting down");
@@ -25,6 +25,7 @@ enum kl_rc kl_net__told(const struct kl_net__request *r, enum kl_rc rc, struct k
     return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "The server is shutting down") : rc;
 }
 
+/* Sends the delayed 429 response to a request that exceeded the rate limit of its address. */
 static void refuse_rate(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, later.task, t);
     if (!kl_net__request_release(r)) {
@@ -42,7 +43,7 @@ static void refuse_rate(struct kl_task *t) {
     kl_net__respond_json(r, 429);
 }
 
-/* A refusal is sent after REFUSE_AFTER_MS, which slows down a client that repeats its request at once. */
+/* The rejection is delayed by REJECT_DELAY_MS, which slows down a client that retries immediately. */
 bool kl_net__admit(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     if (!n->o.connection_protection || r->local || kl_limiter_take(n->requests, kl_ip_site(&r->ip), r->start_ns)) {
@@ -55,7 +56,7 @@ bool kl_net__admit(struct kl_net__request *r) {
     return false;
 }
 
-/* Logins with a password always count, also from this machine. The token of a local WebSocket is exempt. */
+/* Password logins always count, even from this machine. Token authentication on a local WebSocket is exempt. */
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt) {
     const struct kl_net *n = l->net;
     if (exempt) {

@@ -1,7 +1,7 @@
-/* The user of a connection that stays open.
+/* The authenticated user of a long-lived connection.
  *
- * A connection shows its token once. The login keeps the user's id, the claims and a grant, not the token. It is
- * checked again when users or revocations have changed, that is, when the tokens' generation has.
+ * A connection presents its token once. The login stores the user id, the claims and a grant, but not the token. It is
+ * checked again whenever the token generation changes, which happens when users or revocations change.
  *
  *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
@@ -28,14 +28,16 @@ enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err) {
     struct kl_net__identity who;
     struct kl_arena arena;
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens); /* before what it covers is read */
+    /* read before verifying, so that a concurrent revocation triggers another check */
+    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (!token.len || token.len > TOKEN_MAX) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
     kl_arena_init(&arena, 1u << 20);
     enum kl_rc rc = kl_net__check_token(l, token, local, &arena, &who, err);
     if (rc == KL_OK && kl_clock_wall_us() / 1000000 >= who.expires_s) {
-        /* a request may come a little late, for clocks differ; a connection would end at once */
+        /* Token verification allows for clock skew, but a connection with an expired token would be closed
+         * immediately. */
         rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired");
     }
     if (rc == KL_OK) {

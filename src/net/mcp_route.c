@@ -1,7 +1,8 @@
-/* POST /mcp: HTTP around the Model Context Protocol (src/mcp/). Origin, token, leader, and the stream of a listener.
+/* POST /mcp: the HTTP transport of the Model Context Protocol (src/mcp/). It checks the origin and the token, forwards
+ * writes to the leader, and streams events to listeners.
  *
- * The request is held from kl_mcp_start until `done`. Body and headers are its own copies: other threads read them,
- * whatever becomes of the connection. */
+ * The request is held from kl_mcp_start until `done`. It owns copies of the body and the headers, because other threads
+ * read them even after the connection has closed. */
 #include "net/oauth.h"
 
 #include "auth/agent.h"
@@ -11,8 +12,8 @@ struct kl_net__mcp {
     struct kl_mcp_request request;
     struct kl_net__request *r;
     enum kl_mcp_need need;
-    h2o_generator_t generator; /* of events, as the rest */
-    char *events;              /* on their way; in the arena */
+    h2o_generator_t generator; /* this and the following fields are used only for event streams */
+    char *events;              /* events that are being sent; allocated in the arena */
     bool streams, is_sending, has_ended;
 };
 
@@ -23,7 +24,7 @@ static void refuse(struct kl_net__request *r, enum kl_rc rc, const char *message
     kl_net__respond_failure(r, kl_fail(&err, rc, "%s", message), &err);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 static void give_back(struct kl_net__request *r) { kl_mcp_unread(&r->mcp->request); }
 
@@ -42,6 +43,8 @@ static void on_events_sent(h2o_generator_t *g, h2o_req_t *req) {
     }
 }
 
+/* Sends server-sent events, starting the response on the first call. Returns false if the client has disconnected,
+ * earlier events are still being sent, or memory runs out. */
 static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
     struct kl_net__mcp *d = door_of(m);
     struct kl_net__request *r = d->r;
@@ -54,17 +57,19 @@ static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
         d->streams = true;
         d->generator = (h2o_generator_t){on_events_sent, NULL};
         kl_net__add_header(r, "cache-control", KL_S("no-store"));
-        kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* for nginx */
+        kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
         kl_net__ended(r, 200, "", "");
         kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
     } else {
-        kl_net__sending(r, SIZE_MAX); /* however short they are, the socket may be full */
+        /* watch for a stalled client, because even short events can block on a full socket */
+        kl_net__sending(r, SIZE_MAX);
     }
     d->is_sending = true;
     h2o_send(r->req, &copy, 1, H2O_SEND_STATE_IN_PROGRESS);
     return true;
 }
 
+/* Sends the result of a completed MCP request, or forwards the request if this node is no longer the leader. */
 static void respond(struct kl_net__request *r) {
     struct kl_mcp_request *m = &r->mcp->request;
     if (kl_rc_http_status(m->rc) == 401 || (m->rc == KL_OK && m->missing_scopes != 0)) {
@@ -85,6 +90,7 @@ static void respond(struct kl_net__request *r) {
     }
 }
 
+/* Completes an MCP request by sending its response or ending its event stream. */
 static void on_done(struct kl_mcp_request *m) {
     struct kl_net__mcp *d = door_of(m);
     struct kl_net__request *r = d->r;
@@ -105,7 +111,8 @@ static void on_done(struct kl_mcp_request *m) {
 
 /* ---- the request ---- */
 
-/* A server that is cut off from its cluster hears neither of changes nor of DROP TOKEN. */
+/* Checks that the agent's token is still valid. Also fails if this node is disconnected from its cluster, because it
+ * would then miss both changes and DROP TOKEN. */
 static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
     const struct kl_net_options *o = &door_of(m)->r->loop->net->o;
     struct kl_cluster *cluster = kl_engine_cluster(o->engine);
@@ -138,6 +145,8 @@ static struct kl_slice own_header(struct kl_net__request *r, const char *name) {
     return value.ptr ? kl_arena_dup(&r->arena, value) : value;
 }
 
+/* Creates the MCP request from an authenticated HTTP request, parses its body and starts it. A long body is parsed in
+ * the query pool. */
 static void take_body(struct kl_net__request *r) {
     static const struct kl_mcp_ops ops = {check_caller, send_events, on_done};
     struct kl_err *err = &r->exec.err;
@@ -187,8 +196,9 @@ static bool is_loopback_origin(struct kl_slice origin) {
     return kl_url_parse(origin, &url, NULL) == KL_OK && kl_url_is_local(&url);
 }
 
-/* Unlike other paths, this one is closed to pages of other origins until the configuration names them. The Host header
- * proves nothing: by DNS rebinding a foreign page has the server's address under its own name. */
+/* Returns true if the request's origin may call /mcp. Unlike other paths, /mcp rejects remote origins unless the
+ * configuration allows them. The Host header is not trusted, because DNS rebinding lets a foreign page reach the server
+ * under its own name. */
 static bool is_origin_allowed(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->o;
     struct kl_slice origin = r->headers.origin;
@@ -201,7 +211,7 @@ void kl_net__mcp(struct kl_net__request *r) {
     kl_net__anonymous(r);
     if (!is_origin_allowed(r)) {
         refuse(r, KL_E_PERMISSION_DENIED, "Pages of this origin may not call /mcp: see security.cors.allowed_origins");
-    } else if (r->query.len > 0) { /* a `read_only=true` that is ignored would be believed */
+    } else if (r->query.len > 0) { /* ignoring a parameter such as `read_only=true` would mislead the client */
         refuse(
             r, KL_E_INVALID_INPUT, "/mcp takes no parameters in its address: the token's scope says what is allowed");
     } else {

@@ -1,21 +1,21 @@
-/* GET /metrics: the figures of the server for operators, in Prometheus' text format 0.0.4.
+/* GET /metrics: the server's metrics in the Prometheus text format 0.0.4.
  *
- * `metrics` lists each of them once; its order is that of the answer. Nothing is counted for this page alone: the parts
- * of the server are asked for what they count anyway, the same that system.stats shows.
+ * The `metrics` table lists each metric once, in the order of the response. Nothing is counted only for this endpoint:
+ * the values come from counters that each component keeps anyway, and that system.stats also shows.
  *
- * Some of that means reading folders (files of the store, on older systems those that are open), which may take a
- * while. So a thread of its own writes the text, and the loop only sends it. Nobody else has work for that thread: the
- * page comes when the server is at its limit, and that is when it is wanted. */
+ * Some values require reading directories (the store's files and, on older systems, the open descriptors), which can be
+ * slow. A dedicated thread therefore writes the text, and the event loop only sends it. That thread has no other work,
+ * so metrics stay available when the server is overloaded, which is when they are needed most. */
 #include "duck/duck.h"
 #include "net/internal.h"
 
 #include <inttypes.h>
 #include <malloc.h>
 
-#define LAGS_MAX 200   /* consumer groups with a series of their own; the others share one */
-#define SIZE_BOUNDS 10 /* of a histogram of sizes, 1 to 512: commands of one commit */
+#define LAGS_MAX 200   /* maximum number of consumer groups with their own series; the rest share one */
+#define SIZE_BOUNDS 10 /* number of buckets in a size histogram (1 to 512), used for commands per commit */
 
-/* Everything that is asked for; metrics below point into it. */
+/* All values collected for one scrape. The entries of `metrics` refer to its fields by offset. */
 struct figures {
     struct kl_net *asked;
     struct kl_net_stats net;
@@ -25,11 +25,11 @@ struct figures {
     struct kl_process_figures process;
     struct kl_budget_stats budget;
     uint64_t uptime_s, writable, max_files, topic_bytes;
-    struct kl_buf lags; /* lines of topic_lag_messages */
+    struct kl_buf lags; /* formatted lines of topic_lag_messages */
     size_t n_lags;
-    uint64_t other_lag; /* of the groups past LAGS_MAX */
+    uint64_t other_lag; /* total lag of the groups beyond LAGS_MAX */
     uint64_t problems[KL_PROBLEM_KINDS];
-    bool clustered; /* else there is nothing in the next two */
+    bool clustered; /* if false, the next two fields are unset */
     struct kl_cluster_state cluster;
     struct kl_cluster_stats cluster_stats;
     uint64_t leads;
@@ -38,14 +38,15 @@ struct figures {
 enum kind { GAUGE, COUNTER, DURATIONS, SIZES };
 
 struct metric {
-    const char *name; /* without "kalamdb_" */
+    const char *name; /* metric name without the "kalamdb_" prefix */
     enum kind kind;
     const char *help;
-    size_t at; /* in struct figures: uint64_t, or struct kl_histogram_sum. Without `put` */
-    void (*put)(struct kl_buf *b, const char *name, const struct figures *f); /* has labels or a fraction */
+    size_t at; /* offset of a uint64_t or struct kl_histogram_sum in struct scrape; unused if `put` is set */
+    /* writes a metric that has labels or a fractional value, or NULL */
+    void (*put)(struct kl_buf *b, const char *name, const struct figures *f);
 };
 
-/* ---- those with labels ---- */
+/* ---- metrics with labels ---- */
 
 static void put_value(struct kl_buf *b, const char *name, const char *labels, uint64_t value) {
     kl_buf_printf(b, "kalamdb_%s%s %" PRIu64 "\n", name, labels, value);
@@ -91,7 +92,7 @@ static void put_writer_queues(struct kl_buf *b, const char *name, const struct f
     }
 }
 
-/* Everything that knows its size, then what is left. */
+/* Writes the memory of each component that tracks its size, and then the unaccounted rest of the resident memory. */
 static void put_memory(struct kl_buf *b, const char *name, const struct figures *f) {
     const struct {
         const char *part;
@@ -157,14 +158,14 @@ static void put_cpu(struct kl_buf *b, const char *name, const struct figures *f)
     kl_buf_printf(b, "kalamdb_%s %" PRIu64 ".%06" PRIu64 "\n", name, us / 1000000, us % 1000000);
 }
 
-/* ---- a cluster's ---- */
+/* ---- cluster metrics ---- */
 
 static void put_peers(struct kl_buf *b, const char *name, const struct figures *f,
     bool (*value)(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size)) {
     for (size_t i = 0; i < f->cluster.n_members; i++) {
         const struct kl_cluster_member *m = &f->cluster.members[i];
         char text[40];
-        if (i > 0 && value(f, m, text, sizeof text)) { /* the first is this server */
+        if (i > 0 && value(f, m, text, sizeof text)) { /* the first member is this node */
             kl_buf_printf(b, "kalamdb_%s{peer=\"%u\"} %s\n", name, m->node, text);
         }
     }
@@ -210,7 +211,7 @@ static void put_clock_offsets(struct kl_buf *b, const char *name, const struct f
     put_peers(b, name, f, clock_offset);
 }
 
-/* ---- the list ---- */
+/* ---- the table of metrics ---- */
 
 #define AT(field) offsetof(struct figures, field), NULL
 #define BY(function) 0, function
@@ -347,9 +348,9 @@ static const struct metric metrics[] = {
     {"process_max_fds", GAUGE, "Most file descriptors that the process may have open.", AT(max_files)},
 };
 
-/* ---- text ---- */
+/* ---- text format ---- */
 
-/* Without zeros at the end: bounds are labels, which people read. */
+/* Writes a duration in seconds without trailing zeros, because bucket bounds appear in labels that people read. */
 static void put_seconds(struct kl_buf *b, uint64_t ns) {
     char text[40];
     int len = snprintf(text, sizeof text, "%" PRIu64 ".%09" PRIu64, ns / 1000000000, ns % 1000000000);
@@ -359,6 +360,7 @@ static void put_seconds(struct kl_buf *b, uint64_t ns) {
     kl_buf_append(b, text, (size_t)len);
 }
 
+/* Writes the cumulative buckets, the sum and the count of a histogram. */
 static void put_histogram(struct kl_buf *b, const struct metric *m, const struct kl_histogram_sum *h) {
     bool durations = m->kind == DURATIONS;
     uint64_t below = 0;
@@ -381,6 +383,7 @@ static void put_histogram(struct kl_buf *b, const struct metric *m, const struct
     kl_buf_printf(b, "\nkalamdb_%s_count %" PRIu64 "\n", m->name, h->count);
 }
 
+/* Writes one metric: its HELP and TYPE lines, followed by its series. */
 static void put_metric(struct kl_buf *b, const struct metric *m, const struct figures *f) {
     static const char *const types[] = {"gauge", "counter", "histogram", "histogram"};
     const void *at = (const char *)f + m->at;
@@ -389,7 +392,8 @@ static void put_metric(struct kl_buf *b, const struct metric *m, const struct fi
     if (m->put) {
         size_t head = b->len;
         m->put(b, m->name, f);
-        b->len = b->len > head ? b->len : before; /* no series at this server: no heading */
+        /* omit the HELP and TYPE lines if this node has no series for the metric */
+        b->len = b->len > head ? b->len : before;
     } else if (m->kind == DURATIONS || m->kind == SIZES) {
         put_histogram(b, m, at);
     } else {
@@ -397,6 +401,7 @@ static void put_metric(struct kl_buf *b, const struct metric *m, const struct fi
     }
 }
 
+/* Collects the current values from all components. The caller must free ret->lags. */
 static void ask(struct kl_net *n, struct figures *ret) {
     *ret = (struct figures){.asked = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
@@ -454,7 +459,7 @@ static void write_text(struct kl_task *t) {
 }
 
 static void start(struct kl_net__request *r) {
-    if (!kl_net__serving(r)) { /* what is asked may be gone soon */
+    if (!kl_net__serving(r)) { /* during shutdown, the components that supply the values may be freed soon */
         return;
     }
     r->turn.task.run = write_text;

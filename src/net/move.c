@@ -1,9 +1,11 @@
-/* Clients that go on at another server.
+/* Decides when WebSocket clients are asked to move to another server.
  *
- * All of them, when this one is cut off: it hears less than a majority of the cluster, and nobody can tell it what the
- * others commit. If those are gone too, clients find nobody there, and stay. All, too, when it is being filled, or its
- * disk is full and it takes no more changes. One in a hundred each second, when it has more than its share: so a server
- * that came back gets clients again. */
+ * All clients are asked to move if this node cannot reach a quorum, because it then cannot learn what the other nodes
+ * commit. If those nodes are down too, the clients fail to connect there and stay. All clients are also asked to move
+ * during a snapshot transfer, and when a full disk keeps this node from applying changes.
+ *
+ * If this node has more than its share of the clients, one in a hundred is asked to move each second. This gives
+ * clients to a node that has rejoined. */
 #include "cluster/members.h"
 #include "net/internal.h"
 
@@ -11,7 +13,7 @@
 #define AGAIN_MS 5000
 #define SHARE_MS 1000
 #define STRIDE_MAX 100
-#define FEW 8 /* WebSockets above the mean that are not worth a move */
+#define FEW 8 /* an excess of this many WebSockets over the mean does not trigger rebalancing */
 
 static bool is_cut_off(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
@@ -19,7 +21,7 @@ static bool is_cut_off(const struct kl_net *n) {
     if (c) {
         kl_cluster_state(c, &s);
     }
-    size_t voters = 0, heard = 0; /* itself among them */
+    size_t voters = 0, heard = 0; /* both counts include this node */
     for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
         voters += m->votes;
         heard += m->votes && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
@@ -37,9 +39,9 @@ bool kl_net__is_filling(const struct kl_net *n) {
     return kl_cluster_is_filling(&s);
 }
 
-/* ---- a server that has more than its share ---- */
+/* ---- rebalancing ---- */
 
-/* One in so many of this server's WebSockets is to move now; 0: none. */
+/* Returns n if one in every n WebSockets of this node should move now, or 0 if none should. */
 static int64_t stride_of(const struct kl_cluster_state *s) {
     int64_t own = s->members[0].report.websockets, all = 0, servers = 0;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
@@ -59,7 +61,8 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
     if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {
         return (struct kl_net__move){0};
     }
-    if (l->net->moved_by_ms) { /* again, for clients that have found no other server */
+    if (l->net->moved_by_ms) {
+        /* during shutdown, repeat the request for clients that have not found another server yet */
         l->move_again_ms = now_ms + WITHIN_MS;
         return (struct kl_net__move){.stride = now_ms >= l->net->moved_by_ms, .within_ms = WITHIN_MS};
     }
@@ -67,7 +70,8 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
         l->move_again_ms = now_ms + AGAIN_MS;
         return (struct kl_net__move){.stride = 1, .within_ms = WITHIN_MS};
     }
-    /* Only for some minutes after a change: clients that do not know the emptier server would wander for ever. */
+    /* Rebalancing lasts only a few minutes after a change, because clients that do not know the less loaded node would
+     * otherwise keep moving forever. */
     if (now_ms < l->share_again_ms || !kl_cluster_is_balancing(c)) {
         return (struct kl_net__move){0};
     }

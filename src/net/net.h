@@ -1,7 +1,7 @@
-/* HTTP and WebSocket server, and the door for PostgreSQL's clients. The only folder that includes h2o.h.
+/* Server for HTTP, WebSocket and the PostgreSQL protocol. This is the only directory that includes h2o.h.
  *
- * One struct kl_net serves all loops: each has its own listener (SO_REUSEPORT), h2o context,
- * authentication cache and rate-limit table. */
+ * One struct kl_net serves all event loops. Each loop has its own listener (SO_REUSEPORT), h2o context and
+ * authentication cache. The rate limiters are shared. */
 #ifndef KL_NET_H
 #define KL_NET_H
 
@@ -10,41 +10,41 @@
 struct kl_net;
 struct kl_oidc;
 struct kl_net_cors {
-    const char *const *origins; /* empty: none configured */
+    const char *const *origins; /* allowed origins; an empty list allows any origin */
     size_t n_origins;
     bool any_origin, credentials;
-    const char *methods, *headers, *expose; /* comma lists */
+    const char *methods, *headers, *expose; /* comma-separated lists */
     uint32_t max_age_s;
 };
 struct kl_net_postgres {
     bool enabled;
-    const char *tls_cert, *tls_key; /* paths; empty: no TLS */
-    bool require_tls;               /* of other machines */
+    const char *tls_cert, *tls_key; /* file paths; empty to disable TLS */
+    bool require_tls;               /* require TLS from clients on other machines */
     uint32_t auth_timeout_s;
-    uint32_t max_connections_per_user; /* 0: no limit */
-    int64_t statement_timeout_ms;      /* the engine's, like the next two */
+    uint32_t max_connections_per_user; /* 0 means no limit */
+    int64_t statement_timeout_ms;      /* this and the next two fields repeat the engine's limits */
     size_t max_params, max_sql_bytes;
 };
 struct kl_net_options {
     struct kl_engine *engine;
     struct kl_live *live;
     struct kl_tokens *tokens;
-    struct kl_oidc *oidc; /* or NULL */
-    bool auto_provision;  /* whom it vouches for gets an account */
+    struct kl_oidc *oidc; /* identity providers, or NULL */
+    bool auto_provision;  /* create an account for each new user that an identity provider authenticates */
     struct kl_store *store;
-    struct kl_budget *budget; /* of what users make the server hold */
+    struct kl_budget *budget; /* budget for the memory that the server holds on behalf of users */
     const char *host;
-    int port;              /* 0: a free one */
-    const char *listeners; /* of kl_net_keep_listeners before an exec; or NULL */
+    int port;              /* 0 selects a free port */
+    const char *listeners; /* output of kl_net_keep_listeners from before an exec, or NULL */
     unsigned loops;
     int backlog;
     uint32_t max_connections;
     uint32_t keepalive_s;
-    uint32_t write_timeout_s; /* a client that takes nothing of a large answer for so long is cut off; 0: never */
-    size_t max_body_bytes;    /* 413 BODY_TOO_LARGE past it */
+    uint32_t write_timeout_s; /* disconnect a client that reads none of a large response for this long; 0 means never */
+    size_t max_body_bytes;    /* larger request bodies are rejected with 413 BODY_TOO_LARGE */
     size_t max_result_bytes;
-    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec; /* 0: no limit */
-    uint32_t max_signups_per_ip_per_hour;                                               /* the same */
+    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec; /* 0 means no limit */
+    uint32_t max_signups_per_ip_per_hour;                                               /* 0 means no limit */
     uint32_t ws_messages_per_sec;
     size_t ws_max_message_bytes;
     uint32_t ws_auth_timeout_s, ws_client_timeout_s, ws_heartbeat_s;
@@ -53,48 +53,58 @@ struct kl_net_options {
     size_t n_trusted_proxies;
     struct kl_net_cors cors;
     struct kl_net_postgres postgres;
-    const char *public_origin; /* or NULL */
+    const char *public_origin; /* URL under which clients reach the server, or NULL */
     bool ui;                   /* serve the Admin UI */
-    const char *ui_path;       /* a folder with its files, or NULL: those in the binary */
-    bool metrics_public;       /* /metrics for everybody, not only this machine and the roles above user */
-    /* In a cluster: its name; what its members alone know, now and before; how long a request waits for a leader. */
+    const char *ui_path;       /* directory with the UI files, or NULL to use those embedded in the binary */
+    bool metrics_public;       /* serve /metrics to all clients, not only to local ones and to roles above user */
+    /* Cluster settings: the cluster's name, its current and previous shared secret, and how long a request waits for a
+     * leader. */
     const char *cluster_id;
     struct kl_slice cluster_secrets[2];
     int64_t leader_timeout_ms;
-    struct kl_slice root_token; /* local root bearer secret; empty: none. Accepted from loopback only. */
+    struct kl_slice root_token; /* bearer token for root, accepted only over loopback; empty to disable it */
 };
-/* Binds and listens; connections are served once the loops run. ret_port: the real one. */
+/* Creates the server, binds its sockets and starts listening. Connections are served once kl_net_run is called.
+ * *ret_port receives the port that was bound. The caller frees *ret with kl_net_free. */
 enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int *ret_port, struct kl_err *err);
-void kl_net_set_root_token(struct kl_net *n, struct kl_slice token); /* before the loops run */
-bool kl_net_has_ui(const struct kl_net *n);                          /* there is something at /ui */
-void kl_net_run(struct kl_net *n); /* returns when the loops have ended: after kl_net_finish */
-/* When other servers of the cluster go on, asks the clients that know them to go there, and waits until they have, for
- * some seconds at most. Before kl_net_stop, and on the same thread. */
+/* Sets the local root token, which is copied. Must be called before the loops run. */
+void kl_net_set_root_token(struct kl_net *n, struct kl_slice token);
+bool kl_net_has_ui(const struct kl_net *n); /* Returns true if the Admin UI is enabled and has files to serve at /ui. */
+/* Starts the event loops and blocks until they have ended, which happens after kl_net_finish. */
+void kl_net_run(struct kl_net *n);
+/* If other nodes of the cluster are reachable, asks the clients that know them to move there, and waits a limited time
+ * for the clients to leave. Call it before kl_net_stop, on the same thread. */
 void kl_net_move(struct kl_net *n);
-/* Appends the numbers of copies of the listening sockets, which outlive an exec. Before kl_net_stop. */
+/* Duplicates the listening sockets so that they survive an exec, and appends the descriptor numbers to `out`. Call it
+ * before kl_net_stop. */
 void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out);
-/* Stops listening and accepting requests, closes WebSockets with 1001, waits until the engine
- * has answered every request that it has. Any thread but a loop's. */
+/* Stops listening and accepting requests, closes WebSockets with code 1001, and waits until all requests in progress
+ * have completed. May be called from any thread except an event loop. */
 void kl_net_stop(struct kl_net *n);
-/* Ends the loops once no request is under way or timeout_ms has passed. Any thread. */
+/* Makes the event loops end once all connections have closed or timeout_ms has passed. Does not block, and may be
+ * called from any thread. */
 void kl_net_finish(struct kl_net *n, int64_t timeout_ms);
+/* Frees the server. The event loops must not be running. Accepts NULL. */
 void kl_net_free(struct kl_net *n);
-#define KL_NET_CLASSES 5 /* of HTTP status: 1xx to 5xx */
+#define KL_NET_CLASSES 5 /* number of HTTP status classes, 1xx to 5xx */
 struct kl_net_stats {
-    uint64_t connections, websockets;           /* open; a WebSocket is a connection too */
-    uint64_t connections_peak, websockets_peak; /* the most at a time since the start */
-    uint64_t accepted, refused;                 /* connections; refused: for want of room */
+    uint64_t connections, websockets;           /* currently open; `connections` includes WebSockets */
+    uint64_t connections_peak, websockets_peak; /* highest values since the server started */
+    uint64_t accepted, refused;                 /* connections accepted, and connections rejected because of a limit */
     uint64_t requests, in_progress, overloads;
-    uint64_t forwarded, forward_failures; /* requests that the leader has answered; has not */
-    uint64_t moved;                       /* times that a client was asked to go to another server */
-    uint64_t postgres;                    /* open connections of that protocol; they are connections too */
-    uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels; /* refused: logins */
+    /* forwarded requests that got a response from the leader, and those that did not */
+    uint64_t forwarded, forward_failures;
+    uint64_t moved;    /* number of times that a client was asked to move to another server */
+    uint64_t postgres; /* open PostgreSQL connections; also included in `connections` */
+    uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels; /* pg_refused counts rejected logins */
     uint64_t responses[KL_NET_CLASSES];
-    uint64_t errors[KL_E_COUNT_];        /* answered over HTTP */
-    struct kl_histogram_sum duration_ns; /* of requests that were answered, but for waits for messages */
+    uint64_t errors[KL_E_COUNT_];        /* HTTP error responses by result code */
+    struct kl_histogram_sum duration_ns; /* durations of completed requests, except those that waited for new data */
 };
+/* Stores the server's counters, summed over all event loops, in *ret. May be called from any thread. */
 void kl_net_stats(struct kl_net *n, struct kl_net_stats *ret);
-/* "2026-01-31 12:00:00"; of the calling thread until its next call. */
+/* Returns the build date in the form "2026-01-31 12:00:00". The string is thread-local and valid until the thread's
+ * next call. */
 const char *kl_net_build_date(void);
 
 #endif

@@ -1,5 +1,6 @@
-/* The requests of an OAuth client: the two documents (RFC 9728, RFC 8414), its registration (RFC 7591), and its code
- * for a token. Bodies and errors have the forms of these standards, so api/messages.def lacks them. */
+/* Endpoints for OAuth clients: the two metadata documents (RFC 9728, RFC 8414), client registration (RFC 7591), and the
+ * exchange of a code for a token. Bodies and errors follow those standards, so they are not defined in
+ * api/messages.def. */
 #include "auth/agent.h"
 #include "base/json.h"
 #include "engine/users/redeem.h"
@@ -39,9 +40,10 @@ enum kl_rc kl_net__check_resource(struct kl_slice resource, struct kl_slice issu
                       KL_FMT(issuer));
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-/* None is cached: some have secrets, the others the address that the client has named. */
+/* Sends a JSON response that must not be cached. Some responses contain secrets, and the others depend on the client's
+ * Host header. */
 static void respond_object(struct kl_net__request *r, int status) {
     kl_net__add_header(r, "cache-control", KL_S("no-store"));
     kl_net__respond_json(r, status);
@@ -62,7 +64,7 @@ static void put_address(struct kl_net__request *r, const char *before, const cha
     kl_json_str(&r->out, kl_slice_str(kl_arena_printf(&r->arena, "%.*s%s", KL_FMT(address), path)));
 }
 
-/* Clients ask for all scopes of this document, so it has only those that an agent needs first. */
+/* Clients request every scope that this document lists, so it lists only those that an agent needs initially. */
 void kl_net__oauth_resource(struct kl_net__request *r) {
     put_address(r, "{\"resource\":", "/mcp");
     put_address(r, ",\"authorization_servers\":[", "");
@@ -86,7 +88,8 @@ void kl_net__oauth_server(struct kl_net__request *r) {
     respond_object(r, 200);
 }
 
-/* Every client is a public one, whatever it asks for: PKCE ties a code to it. */
+/* Every client is registered as a public client, regardless of what it requests. PKCE binds an authorization code to
+ * the client. */
 void kl_net__oauth_register(struct kl_net__request *r) {
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     const char *code = "invalid_client_metadata";
@@ -109,7 +112,7 @@ void kl_net__oauth_register(struct kl_net__request *r) {
     respond_object(r, 201);
 }
 
-/* ---- a code for a token: the code is used up, then its user runs CREATE TOKEN ---- */
+/* ---- token exchange: the code is marked as used, then CREATE TOKEN runs as its user ---- */
 
 struct exchange {
     struct kl_net__request *r;
@@ -147,6 +150,8 @@ static void respond_trouble(struct kl_net__request *r, enum kl_rc rc, struct kl_
     }
 }
 
+/* Sends the token response after the statement has run, or the OAuth error if the code was reused or the statement
+ * failed. */
 static void respond_token(struct kl_exec *exec) {
     struct exchange *x = exec->ctx;
     struct kl_net__request *r = x->r;
@@ -178,8 +183,9 @@ static enum kl_rc find_user(const struct exchange *x, struct kl_user *u, struct 
 
 static enum kl_rc check_account(struct kl_exec *exec) { return find_user(exec->ctx, &(struct kl_user){0}, &exec->err); }
 
-/* A code that comes again was copied with its verifier, and the thief may have been first: its token ends. The name
- * finds that, and tells two sign-ins of one program apart. */
+/* Runs CREATE TOKEN for a code that is used for the first time. A reused code was copied along with its verifier, and
+ * the attacker may have redeemed it first, so its token is dropped instead. The token's name includes the start of the
+ * code's id, which identifies that token and distinguishes two sign-ins of the same client. */
 static void run_statement(struct kl_redeem *redeem) {
     struct exchange *x = redeem->ctx;
     struct kl_net__request *r = x->r;
@@ -222,7 +228,8 @@ static bool has_digest(struct kl_slice text, const uint8_t wanted[KL_OAUTH_DIGES
     return memcmp(digest, wanted, sizeof(digest)) == 0;
 }
 
-/* OAuth's name for the error; NULL: there is none. */
+/* Validates a token request, and decodes its client and code into `x`. Returns the OAuth error code, or NULL if the
+ * request is valid. */
 static const char *check_exchange(struct exchange *x, struct kl_slice form, struct kl_err *err) {
     struct kl_net__request *r = x->r;
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);

@@ -1,8 +1,9 @@
-/* The page on which a person signs in and lets a client act for them (consent.html), and its form.
+/* The consent page (consent.html), on which a user signs in and authorizes a client, and the handler of its form.
  *
- * The form brings the client's request along, which is checked anew. The password is the only proof: no cookie counts,
- * so another site gains nothing by posting it. Anybody can register any redirect_uri; so a wrong request ends on our
- * page, and only a person's own choice sends the browser on. */
+ * The form carries the client's original request, which is validated again. The password is the only credential and
+ * cookies are ignored, so another site gains nothing by posting the form. Any client can register any redirect_uri. An
+ * invalid request therefore ends on this server's page, and the browser is redirected only after the user has made a
+ * choice. */
 #include "auth/agent.h"
 #include "net/oauth.h"
 #include "net/page.h"
@@ -16,24 +17,25 @@
 
 KL_NET__BUILT_IN(kl_net__consent_page, KL_CONSENT_PAGE);
 
-/* The scopes that a person can leave out: the name of each one's box, and of the part that ticks it. */
+/* The optional scopes, each with the name of its checkbox and of the template variable that checks the box. */
 static const struct {
     enum kl_agent_scope scope;
     const char *box, *ticked;
 } choices[] = {{KL_AGENT_WRITE, "write", "write_ticked"}, {KL_AGENT_WRITE_SHARED, "shared", "shared_ticked"},
     {KL_AGENT_DEFINE, "define", "define_ticked"}, {KL_AGENT_TOPIC, "topic", "topic_ticked"}};
 
-/* A client's request, and the person's answer so far. */
+/* A client's authorization request, and what the user has entered so far. */
 struct asking {
     struct kl_net__request *r;
     struct kl_slice query, client_id, uri, state, challenge;
     struct kl_oauth_client client;
     struct kl_redirect redirect;
-    unsigned asked, chosen; /* scopes */
-    struct kl_slice user;   /* as it was typed */
+    unsigned asked, chosen; /* scopes that the client requested, and those that the user selected */
+    struct kl_slice user;   /* user name or email address as entered in the form */
 };
 
-/* Names of other servers' scopes are passed over: some clients always send their own. Every token reads. */
+/* Parses a space-separated list of scopes. Unknown names are ignored, because some clients always send scopes of other
+ * servers. The result always includes read, and defaults to read and write. */
 static unsigned read_scopes(struct kl_slice text) {
     unsigned all = 0, one;
     while (text.len > 0) {
@@ -47,6 +49,7 @@ static unsigned read_scopes(struct kl_slice text) {
     return KL_AGENT_READ | (all != 0 ? all : KL_AGENT_WRITE);
 }
 
+/* Parses and validates the query string of an authorization request into *a. */
 static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query, struct asking *a, struct kl_err *err) {
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     if (query.len > QUERY_MAX) {
@@ -78,7 +81,7 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query,
     return kl_redirect_parse(a->uri, &a->redirect, err);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void respond_broken(struct kl_net__request *r, const struct kl_err *err) {
     const struct kl_net__page_part why = {"broken", kl_slice_str(err->msg)};
@@ -89,6 +92,7 @@ static void respond_broken(struct kl_net__request *r, const struct kl_err *err) 
 
 static struct kl_slice shown_if(bool shown) { return shown ? KL_S("yes") : KL_SLICE_NONE; }
 
+/* Renders the consent form. `problem` is an error to show above the buttons, or NULL. */
 static void respond_form(const struct asking *a, int status, const char *problem) {
     struct kl_net__request *r = a->r;
     struct kl_net__page_part parts[10 + 2 * KL_LEN(choices)] = {{"client", kl_slice_str(a->client.name)},
@@ -113,7 +117,8 @@ static void respond_form(const struct asking *a, int status, const char *problem
     kl_net__respond_page(r, status, &(struct kl_net__page){kl_net__consent_page, parts, KL_LEN(parts), true});
 }
 
-/* code NULL: the person has said no. 303, so that the browser does not post the password there. */
+/* Redirects the browser to the client with the code, or with access_denied if `code` is NULL. Status 303 keeps the
+ * browser from posting the password to the client. */
 static void send_back(const struct asking *a, const struct kl_oauth_code *code) {
     struct kl_net__request *r = a->r;
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
@@ -135,7 +140,7 @@ static void send_back(const struct asking *a, const struct kl_oauth_code *code) 
 
 /* ---- endpoints ---- */
 
-/* Scopes that reach other people begin unticked. */
+/* Scopes that affect other users are unchecked initially. */
 void kl_net__oauth_authorize(struct kl_net__request *r) {
     struct asking a;
     struct kl_err err = {0};
@@ -147,6 +152,8 @@ void kl_net__oauth_authorize(struct kl_net__request *r) {
     respond_form(&a, 200, NULL);
 }
 
+/* Completes the password check. Redirects with a new authorization code on success, and otherwise shows the form
+ * again. */
 static void grant_code(struct kl_auth_op *op) {
     struct asking *a = op->ctx;
     struct kl_net__request *r = a->r;
@@ -180,7 +187,7 @@ static void grant_code(struct kl_auth_op *op) {
     send_back(a, &code);
 }
 
-/* One field takes the name of an account or its e-mail address. */
+/* Starts the password check. The form's user field may hold an account name or an email address. */
 static void check_password(struct asking *a, struct kl_slice password) {
     struct kl_net__request *r = a->r;
     struct kl_user named;
@@ -219,7 +226,8 @@ void kl_net__oauth_consent(struct kl_net__request *r) {
     for (size_t i = 0; i < KL_LEN(choices); i++) {
         a->chosen |= kl_query_get(form, choices[i].box).ptr != NULL ? a->asked & choices[i].scope : 0;
     }
-    a->chosen &= a->chosen & KL_AGENT_WRITE ? ~0u : ~(unsigned)KL_AGENT_WRITE_SHARED; /* it would bring write back */
+    /* drop the shared scope if write was not selected, because it implies write */
+    a->chosen &= a->chosen & KL_AGENT_WRITE ? ~0u : ~(unsigned)KL_AGENT_WRITE_SHARED;
     struct kl_slice user = kl_net__form_value(r, form, "user"), password = kl_net__form_value(r, form, "password");
     a->user = user.len <= KL_EMAIL_MAX && kl_utf8_valid(user) ? user : KL_SLICE_NONE;
     if (kl_query_get(form, "deny").ptr != NULL) {

@@ -1,10 +1,11 @@
-/* /v1/api/auth/authorize and /v1/api/auth/exchange: a login at an identity provider, by code. It ends like a login by
- * password, with tokens of this server. */
+/* /v1/api/auth/authorize and /v1/api/auth/exchange: login through an identity provider with the authorization code
+ * flow. Like a password login, it results in tokens issued by this server. */
 #include "net/internal.h"
 
 #define BODY_MAX 16384
 
-/* False: its client has gone, or was told of the error. */
+/* Releases the request after its OIDC job. Returns false if the client has disconnected or an error response has been
+ * sent. */
 static bool take_back(struct kl_net__request *r, const struct kl_oidc_job *job) {
     if (!kl_net__request_release(r) || !kl_net__serving(r)) {
         return false;

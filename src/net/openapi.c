@@ -1,8 +1,8 @@
-/* GET /openapi.json: what this interface takes and answers, for tools (api/openapi.json, which scripts/messages.ts
- * makes). */
+/* GET /openapi.json: the OpenAPI description of the HTTP interface. It serves api/openapi.json, which
+ * scripts/messages.ts generates. */
 #include "net/internal.h"
 
-/* The file's bytes and a NUL. */
+/* Embeds the file in the binary, followed by a NUL. */
 __asm__(".pushsection .rodata\n"
         "kl_net__openapi_text: .incbin \"" KL_OPENAPI "\"\n"
         ".byte 0\n"

@@ -1,4 +1,4 @@
-/* See page.h. */
+/* Rendering of the embedded HTML templates. See page.h. */
 #include "net/page.h"
 
 #include <stdio.h>
@@ -24,6 +24,7 @@ static struct kl_slice value_of(const struct kl_net__page *page, struct kl_slice
     return KL_SLICE_NONE;
 }
 
+/* Appends the template `html` to `out`, substituting variables and omitting the sections whose variable is empty. */
 static void fill_in(struct kl_buf *out, const char *html, const struct kl_net__page *page, const char *nonce) {
     const char *open;
     while ((open = strstr(html, "{{")) != NULL) {
@@ -43,7 +44,8 @@ static void fill_in(struct kl_buf *out, const char *html, const struct kl_net__p
     kl_buf_puts(out, html);
 }
 
-/* A browser applies form-action to the redirect that answers a form, too, and that leads elsewhere. */
+/* Pages with a form have no form-action directive, because browsers also apply it to the redirect after the submission,
+ * which leads to another origin. */
 void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl_net__page *page) {
     char nonce[17], policy[200];
     snprintf(nonce, sizeof nonce, "%016llx", (unsigned long long)kl_random_u64());
@@ -59,7 +61,8 @@ void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl
     kl_net__respond(r, status, "text/html; charset=utf-8");
 }
 
-/* It will stand in headers, and in commands that people copy into a shell. */
+/* Returns true if the host contains only safe characters. It is used in headers and in commands that users copy into a
+ * shell. */
 static bool is_plain_host(h2o_iovec_t host) {
     for (size_t i = 0; i < host.len; i++) {
         char c = host.base[i];

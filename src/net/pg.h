@@ -1,97 +1,133 @@
-/* Shared by the files of PostgreSQL's door (pg_*.c), from the ground up. The protocol itself is src/pg/.
+/* Declarations shared by the files that handle PostgreSQL connections (pg_*.c), lowest layer first. The protocol itself
+ * is implemented in src/pg/.
  *
- * Everything here belongs to one loop's thread unless a field says otherwise. */
+ * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_PG_H
 #define KL_NET_PG_H
 
 #include "net/internal.h"
 #include "pg/pg.h"
 
-/* ==== pg_tls.c: TLS over bytes ==== */
+/* ==== pg_tls.c: TLS on memory buffers ==== */
 struct kl_net__tls;
-/* After an error too, free it. Without a certificate in the options there is none. */
+/* Loads the configured certificate and key into *ret, which is left unchanged if none is configured. The caller must
+ * free *ret even after an error. */
 enum kl_rc kl_net__certificate_new(
     const struct kl_net_options *o, struct kl_net__certificate **ret, struct kl_err *err);
-void kl_net__certificate_free(struct kl_net__certificate *c);       /* accepts NULL */
-struct kl_net__tls *kl_net__tls_new(struct kl_net__certificate *c); /* its output begins with the 'S' of the answer */
-void kl_net__tls_free(struct kl_net__tls *t);                       /* accepts NULL */
-/* Gives the session what the bytes say. False: the connection is broken. */
+void kl_net__certificate_free(struct kl_net__certificate *c); /* Frees the certificate. Accepts NULL. */
+/* Creates the TLS state of a connection. Its output starts with the 'S' that accepts the client's SSLRequest. */
+struct kl_net__tls *kl_net__tls_new(struct kl_net__certificate *c);
+void kl_net__tls_free(struct kl_net__tls *t); /* Frees the TLS state. Accepts NULL. */
+/* Decrypts received bytes and passes the plaintext to the session. Returns false if the connection must be closed. */
 bool kl_net__tls_input(struct kl_net__tls *t, struct kl_slice bytes, struct kl_pg *to);
-/* What has to be sent. When nothing is left of that, it takes more from the session. */
+/* Returns the encrypted bytes to send, borrowed until the next call. Once they have all been sent, the next call
+ * encrypts more of the session's output. */
 struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from);
+/* Records that the first `bytes` bytes returned by kl_net__tls_output have been sent. */
 void kl_net__tls_sent(struct kl_net__tls *t, size_t bytes);
-/* The certificate's hash, as tls-server-end-point has it (RFC 5929); empty when that defines none. */
+/* Returns the certificate hash for tls-server-end-point channel binding (RFC 5929), stored in `buffer`. The result is
+ * empty if the RFC defines no hash for this certificate. */
 struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t room[64]);
 
 /* ==== a connection ==== */
 struct kl_net__pg {
     struct kl_net__transport transport;
-    struct kl_net__link link; /* loop->pgs */
+    struct kl_net__link link; /* entry in loop->pgs */
     struct kl_net__loop *loop;
     struct kl_pg *session;
-    struct kl_net__tls *tls; /* or NULL */
+    struct kl_net__tls *tls; /* NULL for an unencrypted connection */
     struct kl_ip ip;
     char ip_text[KL_IP_TEXT_MAX];
     bool local;
-    bool closed;                    /* its transport: the session still winds up */
-    bool listed;                    /* by kl_engine_connect */
-    bool was_slowed;                /* by its user's rate of queries, and told so */
-    bool has_turn;                  /* `turn` is posted */
-    _Atomic uint32_t *same_address; /* where it is counted until it has logged in; or NULL */
-    int64_t opened_ms, stuck_ms;    /* stuck: since when its client takes nothing; 0: it does */
+    bool closed;     /* the transport is closed, but the session may still be cleaning up */
+    bool listed;     /* registered with kl_engine_connect */
+    bool was_slowed; /* the client has been warned that its statements are delayed by the query rate limit */
+    bool has_turn;   /* the task `turn` has been posted to the loop */
+    /* per-address counter that includes this connection until it has logged in, or NULL */
+    _Atomic uint32_t *same_address;
+    /* stuck_ms is the time since which the client has not read any output, or 0 if it is reading */
+    int64_t opened_ms, stuck_ms;
     struct kl_task turn;
-    struct kl_net__pg_login *logging_in; /* pg_login.c */
-    struct kl_net__login *login;         /* NULL until it has logged in */
-    struct kl_net__pg_locks *locks;      /* pg_locks.c; NULL until it asks for one */
-    struct kl_net__pg_feeds *feeds;      /* pg_feeds.c; the same */
-    /* its statement: pg_exec.c */
+    struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */
+    struct kl_net__login *login;         /* NULL until the client has logged in */
+    struct kl_net__pg_locks *locks;      /* advisory lock state (pg_locks.c); NULL until the first lock request */
+    struct kl_net__pg_feeds *feeds; /* SUBSCRIBE and LISTEN state (pg_feeds.c); NULL until the first subscription */
+    /* State of the current statement (pg_exec.c). */
     struct kl_pg_request *request;
-    void (*done)(struct kl_exec *x); /* the session's, as the next */
+    void (*done)(struct kl_exec *x); /* the session's original completion callback and its context */
     void *done_ctx;
-    char transaction[40];              /* the id that it is sent with */
-    struct kl_description description; /* as it came, like the next */
+    char transaction[40];              /* transaction id with which the statement is submitted */
+    struct kl_description description; /* original description and namespace, restored before a retry */
     struct kl_slice ns;
     struct kl_delayed later;
-    int64_t leader_by_ms; /* until when it looks for a leader; 0: it has not yet */
-    int64_t locked_ms;    /* since when it waits for a row; 0: it has not yet */
+    int64_t leader_by_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */
+    int64_t locked_ms;    /* time at which the statement began to wait for a row lock, or 0 */
     struct kl_turn relaying;
-    uint16_t relayed_to; /* the node that has it; 0: none */
+    uint16_t relayed_to; /* node to which the statement is being forwarded, or 0 */
 };
 
-/* ==== pg_relay.c: in a cluster ==== */
-void kl_net__pg_relay_start(struct kl_net *n); /* just before the loops run */
+/* ==== pg_relay.c: forwarding statements within a cluster ==== */
+/* Starts the forwarding thread pools and the handler for other nodes' requests. Call it just before the loops run. */
+void kl_net__pg_relay_start(struct kl_net *n);
+/* Stops the forwarding thread pools and frees their state. Does nothing without a cluster. */
 void kl_net__pg_relay_free(struct kl_net *n);
-uint16_t kl_net__pg_relay_target(const struct kl_net *n); /* the leader; 0: this server, or none that is heard */
-void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader); /* its statement, in place of kl_engine_exec */
-void kl_net__pg_relay_stop(struct kl_net__pg *c); /* tells the leader if that statement was cancelled */
-void kl_net__pg_relay_cancel(
-    const struct kl_net *n, int32_t id, uint32_t key); /* to the server that has the connection */
+/* Returns the node id of the leader, or 0 if this node is the leader or no leader is responding. */
+uint16_t kl_net__pg_relay_target(const struct kl_net *n);
+/* Forwards the current statement to `leader`. Used instead of kl_engine_exec, and completes through the same
+ * callback. */
+void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader);
+/* Notifies the leader if the connection's forwarded statement has been canceled. */
+void kl_net__pg_relay_stop(struct kl_net__pg *c);
+/* Forwards a client's cancel request to the node that has the connection `id`. Does not wait for the result. */
+void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key);
 
 /* ==== pg_login.c ==== */
+/* Looks up the user's account and selects the authentication method. Implements kl_pg_ops.find_account; `ctx` is the
+ * connection. */
 void kl_net__pg_find_account(void *ctx, struct kl_slice user);
+/* Checks the client's SCRAM result, password or token, and accepts or rejects the session. Implements
+ * kl_pg_ops.log_in. */
 void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l);
+/* Frees the state of a login in progress, if there is one. */
 void kl_net__pg_login_free(struct kl_net__pg *c);
-/* Ends the session unless its login holds. */
+/* Returns true if the login is still valid and has not expired. Otherwise ends the session and returns false. */
 bool kl_net__pg_check_login(struct kl_net__pg *c);
 
 /* ==== pg_locks.c ==== */
-void kl_net__advisory_start(struct kl_net *n); /* just before the loops run */
+/* Creates the advisory lock table and, in a cluster, starts serving other nodes' claims. Call it just before the loops
+ * run. */
+void kl_net__advisory_start(struct kl_net *n);
+/* Frees the advisory lock table and its thread pool. */
 void kl_net__advisory_free(struct kl_net *n);
+/* Starts an advisory lock request, and calls kl_pg_locked when it has completed. Implements kl_pg_ops.lock. */
 void kl_net__pg_lock(void *ctx, struct kl_pg_locking *r);
-/* Ends the session if others may have its advisory locks by now. */
+/* Returns true if the session still owns its advisory locks. If their lease has been lost or has expired, ends the
+ * session and returns false. */
 bool kl_net__pg_locks_hold(struct kl_net__pg *c);
-void kl_net__pg_locks_renew(struct kl_net__pg *c); /* when it is time */
+/* Renews the lease on the session's advisory locks if a renewal is due. */
+void kl_net__pg_locks_renew(struct kl_net__pg *c);
+/* Frees the connection's advisory lock state, unless a claim is still in progress. */
 void kl_net__pg_locks_free(struct kl_net__pg *c);
 
 /* ==== pg_feeds.c ==== */
+/* Starts a live query or a topic listener on the feed. Errors are delivered as messages of the feed. Implements
+ * kl_pg_ops.subscribe. */
 void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
+/* Ends the subscription `id`, or closes the whole feed if id.ptr is NULL. Implements kl_pg_ops.unsubscribe. */
 void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
+/* Returns the next JSON message of the feed, valid until the next call, or an absent slice if the queue is empty.
+ * Implements kl_pg_ops.next_message. */
 struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
-void kl_net__pg_feeds_look(struct kl_net__pg *c); /* asks the topics that nobody asks now */
+/* Starts a consume request for each listened partition that has none in progress, if the feed's queue has space. */
+void kl_net__pg_feeds_look(struct kl_net__pg *c);
+/* Closes both feeds of the connection and frees their state. */
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 
 /* ==== pg_exec.c ==== */
+/* Runs a statement, with rate limiting, retries and forwarding to the leader. Implements kl_pg_ops.exec. */
 void kl_net__pg_exec(void *ctx, struct kl_pg_request *r);
+/* Cancels the statement of the connection with this id and key, on whichever node it is. Implements
+ * kl_pg_ops.cancel. */
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
 #define KL_NET__PG_STOPS "terminating connection: the server is shutting down"
 

@@ -1,16 +1,16 @@
-/* PostgreSQL's door: connections whose first byte is 0, which no HTTP request begins with. It moves bytes between a
- * transport and a session of src/pg/, and looks at the time.
+/* Connections that use the PostgreSQL protocol. They are recognized by a first byte of 0, which no HTTP request has.
+ * This file moves bytes between a transport and a session of src/pg/, and enforces timeouts.
  *
- * Whatever happens to a connection ends in settle(), which lets its session run, sends, and frees it at last. A client
- * that has gone leaves its session behind until the statement under way has ended and its transaction is rolled
- * back. */
+ * Every event on a connection ends with advance(), which runs the session, sends its output and eventually frees the
+ * connection. After a client disconnects, its session remains until the current statement has ended and its transaction
+ * has been rolled back. */
 #include "net/pg.h"
 
 #include <stdlib.h>
 
 #define TICK_MS 200
-#define STOP_PATIENCE_MS 10000 /* for a statement, as over HTTP */
-#define LAST_WORDS_MS 1000     /* that a client has to take its FATAL error */
+#define STOP_PATIENCE_MS 10000 /* time that a running statement gets at shutdown; the same as for HTTP */
+#define LAST_WORDS_MS 1000     /* time that a client gets to read its final FATAL error */
 
 static struct kl_net__pg *connection_of(struct kl_net__transport *w) {
     return KL_CONTAINER_OF(w, struct kl_net__pg, transport);
@@ -24,6 +24,7 @@ static void close_transport(struct kl_net__pg *c) {
     }
 }
 
+/* Closes the connection, unregisters it from the engine, and frees it with its session. */
 static void destroy(struct kl_net__pg *c) {
     struct kl_net *n = c->loop->net;
     close_transport(c);
@@ -44,7 +45,8 @@ static void destroy(struct kl_net__pg *c) {
 
 /* ---- running and sending ---- */
 
-/* Until nothing is left or the socket is full. Returns how many bytes have gone. */
+/* Sends output until none is left or the socket is full. Returns the number of bytes sent, plus one if the connection
+ * broke, so that the caller sees progress. */
 static size_t send_output(struct kl_net__pg *c) {
     size_t all = 0;
     while (!c->closed) {
@@ -71,7 +73,9 @@ static size_t send_output(struct kl_net__pg *c) {
     return all;
 }
 
-/* A session that stood still for its output goes on when that has gone, but not for long: others wait for the loop. */
+/* Runs the session and sends its output, and frees the connection once the session is over. A session that was blocked
+ * on its output continues after that has been sent, but yields after a few rounds so that other connections are
+ * served. */
 static void settle(struct kl_net__pg *c) {
     bool more = false;
     for (int round = 0; !c->has_turn; round++) {
@@ -107,7 +111,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     if (c->tls == NULL) {
         kl_pg_input(c->session, kl_slice(bytes, n));
     } else if (!kl_net__tls_input(c->tls, kl_slice(bytes, n), c->session)) {
-        send_output(c); /* the alert */
+        send_output(c); /* sends the TLS alert */
         close_transport(c);
     }
     settle(c);
@@ -120,7 +124,7 @@ static void on_gone(struct kl_net__transport *w) {
     settle(connection_of(w));
 }
 
-/* ---- what a session asks ---- */
+/* ---- callbacks of the session ---- */
 
 static bool start_tls(void *ctx) {
     struct kl_net__pg *c = ctx;
@@ -142,14 +146,14 @@ static bool has_namespace(void *ctx, struct kl_slice name) {
 
 static void wake(void *ctx) { settle(ctx); }
 
-/* ---- time ---- */
+/* ---- timeouts ---- */
 
 static bool has_stopped_reading(const struct kl_net__pg *c, int64_t now_ms) {
     int64_t most_ms = kl_pg_is_over(c->session) ? LAST_WORDS_MS : (int64_t)c->loop->net->o.write_timeout_s * 1000;
     return c->stuck_ms > 0 && most_ms > 0 && now_ms - c->stuck_ms > most_ms;
 }
 
-/* True: something has changed. */
+/* Applies the timeouts and the periodic checks to a connection. Returns true if the caller must run the session. */
 static bool look_at(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
     const struct kl_net__loop *l = c->loop;
     if (has_stopped_reading(c, now_ms) && !c->closed) {
@@ -189,8 +193,9 @@ static void tick(struct kl_task *t) {
     }
 }
 
-/* ---- begin and end ---- */
+/* ---- opening and closing ---- */
 
+/* Creates the protocol session of a connection, with the server's limits. */
 static struct kl_pg *new_session(struct kl_net__pg *c) {
     static const struct kl_pg_ops ops = {.start_tls = start_tls,
         .cancel = kl_net__pg_cancel,
@@ -250,7 +255,8 @@ void kl_net__pg_open(struct kl_net__conn *from) {
     on_input(&c->transport, from->sock->input->bytes, from->sock->input->size);
 }
 
-/* The engine has stopped, so a session that still waits will wait for ever, and is left to the end of the process. */
+/* The engine has stopped, so a session that is still waiting will never complete. Its memory is left until the process
+ * exits. */
 void kl_net__pg_free_all(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);

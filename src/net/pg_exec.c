@@ -1,17 +1,17 @@
-/* The statements of a PostgreSQL connection on their way to the engine, and requests to cancel them.
+/* Submits the statements of a PostgreSQL connection to the engine, and handles cancel requests.
  *
- * A statement that has done nothing is tried again here, since no driver would do it:
+ * Drivers do not retry statements, so this file retries a statement that has had no effect:
  *
- *     its user is past the rate of queries      until there is room
- *     another transaction has locked a row      until that ends, or statement_timeout or lock_timeout does
- *     this server does not lead its cluster     at the leader (pg_relay.c), which it waits for a while */
+ *     the user exceeds the query rate limit     until the limit admits the statement
+ *     another transaction has locked a row      until the lock is released, or statement_timeout or lock_timeout
+ *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election */
 #include "net/pg.h"
 
 #define RATE_WAIT_MS 10
-#define LOCK_WAIT_MS 8 /* between two looks, at most */
+#define LOCK_WAIT_MS 8 /* maximum delay between two attempts on a locked row */
 #define LEADER_WAIT_MS 50
 
-/* The connection may be gone after it. */
+/* Passes the statement's result to the session. The connection may be freed during the call. */
 static void finish(struct kl_net__pg *c) {
     struct kl_net__loop *l = c->loop;
     struct kl_exec *x = &c->request->x;
@@ -29,7 +29,7 @@ static void fail(struct kl_net__pg *c, enum kl_rc rc) {
     finish(c);
 }
 
-/* The request has the id that it is to be sent with again. */
+/* Copies the statement's transaction id into the connection, so that the id remains valid for a retry. */
 static void keep_transaction(struct kl_net__pg *c) {
     struct kl_exec *x = &c->request->x;
     size_t n = KL_MIN(x->transaction_id.len, sizeof c->transaction - 1);
@@ -62,7 +62,8 @@ static void wait_for_lock(struct kl_net__pg *c) {
     }
 }
 
-/* A server that does not lead has forgotten the transaction's id: without it the statement would begin a new one. */
+/* Retries the statement until a leader is found or the timeout expires. A node that is not the leader clears the
+ * transaction id, so it is restored here; otherwise the retry would begin a new transaction. */
 static void wait_for_leader(struct kl_net__pg *c) {
     struct kl_exec *x = &c->request->x;
     int64_t now_ms = kl_clock_mono_ms();
@@ -76,6 +77,8 @@ static void wait_for_leader(struct kl_net__pg *c) {
     }
 }
 
+/* Handles the result of one attempt: retries after a row lock conflict or a leader change, and otherwise completes the
+ * statement. */
 static void on_done(struct kl_exec *x) {
     struct kl_net__pg *c = x->ctx;
     if (x->rc != KL_OK && x->lent != NULL) {
@@ -85,20 +88,22 @@ static void on_done(struct kl_exec *x) {
         wait_for_lock(c);
     } else if (x->rc == KL_E_NOT_LEADER) {
         wait_for_leader(c);
-    } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) { /* it was sent once */
+    } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) {
+        /* the transaction is gone, and this COMMIT has not been sent before */
         fail(c, kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST));
     } else {
         finish(c);
     }
 }
 
-/* The server has waited for the commits of its cluster, which may have ended the login. */
+/* Checks the login again after a read barrier, because the commits that were applied may have revoked it. */
 static enum kl_rc check_caller(struct kl_exec *x) {
     struct kl_net__pg *c = x->ctx;
     return c->request->rolls_back || kl_net__pg_check_login(c) ? KL_OK : kl_until_fail(KL_E_CANCELLED, &x->err);
 }
 
-/* A statement counts once, and the end of a transaction not at all. */
+/* Applies the user's query rate limit, and returns false if it is exceeded. Retries, COMMIT and ROLLBACK are not
+ * counted. */
 static bool is_within_rate(struct kl_net__pg *c) {
     const struct kl_net *n = c->loop->net;
     const struct kl_pg_request *r = c->request;
@@ -123,6 +128,8 @@ static bool is_for_leader(const struct kl_net__pg *c) {
     return c->leader_by_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
 }
 
+/* Makes one attempt to run the current statement. Checks the login, the advisory locks and the rate limit, then submits
+ * the statement to the engine or to the leader. */
 static void start(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, later.task);
     struct kl_pg_request *r = c->request;
@@ -130,7 +137,7 @@ static void start(struct kl_task *t) {
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
     }
-    if (!r->rolls_back) { /* a client that keeps its session busy cannot avoid the eviction */
+    if (!r->rolls_back) { /* also checked here, so that a client cannot avoid eviction by keeping its session busy */
         kl_pg_end_if_evicted(c->session);
     }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
@@ -162,7 +169,8 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
     start(&c->later.task);
 }
 
-/* A key has 32 bits, so each request counts as an attempt to log in, also from this machine. */
+/* A cancel key has only 32 bits and could be guessed, so each request counts as a login attempt, even from this
+ * machine. */
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
     struct kl_net__pg *c = ctx;
     const struct kl_net *n = c->loop->net;

@@ -1,28 +1,29 @@
-/* What SUBSCRIBE and LISTEN of a PostgreSQL connection read. Each feed is a client of live queries, with its bounded
- * queue and all its rules. Messages of topics join the same queue.
+/* The message feeds behind SUBSCRIBE and LISTEN on a PostgreSQL connection. Each feed is a live query client, with the
+ * same bounded queue and the same rules. Topic messages are added to that queue too.
  *
- * A topic is read without a group, from its end: one request for each partition, which is opened again while the queue
- * has room. So a slow client misses only what the topic's retention has removed meanwhile. */
+ * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
+ * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
+ * the meantime. */
 #include "net/pg.h"
 
 #include <stdlib.h>
 
-#define PARTITIONS_MAX KL_TOPIC_PARTITIONS_MAX /* that a connection listens on */
+#define PARTITIONS_MAX KL_TOPIC_PARTITIONS_MAX /* maximum number of partitions that one connection listens on */
 #define BATCH_BYTES ((size_t)16 << 10)
 #define BATCH_MESSAGES 256
 
 struct partition {
     struct listener *listener;
     struct kl_topic_request request;
-    struct kl_buf payloads; /* the pool's while it asks */
+    struct kl_buf payloads; /* received payloads; owned by the query pool while a request is in progress */
     bool asks, has_begun;
 };
 
 struct listener {
     struct listener *next;
-    struct kl_net__pg *c; /* NULL: it has ended, and is freed when no request is open */
+    struct kl_net__pg *c; /* NULL once the listener has ended; it is freed when no request is in progress */
     struct kl_net__loop *loop;
-    char *channel, *topic, *user; /* channel: the topic as the client spells it */
+    char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
     struct kl_session session;
     _Atomic bool cancelled;
     size_t n, n_asking, n_begun;
@@ -31,7 +32,7 @@ struct listener {
 
 struct kl_net__pg_feeds {
     struct kl_live_client *clients[KL_PG_FEEDS];
-    struct kl_frame *taken[KL_PG_FEEDS]; /* that the session reads */
+    struct kl_frame *taken[KL_PG_FEEDS]; /* frame that the session is currently reading from each feed */
     struct listener *listeners;
     size_t n_partitions;
 };
@@ -47,7 +48,7 @@ static void free_if_unused(struct listener *l) {
     }
 }
 
-/* channel.ptr NULL: all. */
+/* Ends the listeners of a channel, or all listeners if channel.ptr is NULL. */
 static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice channel) {
     for (struct listener **at = &f->listeners, *l; (l = *at) != NULL;) {
         if (channel.ptr != NULL && !kl_slice_eq_str(channel, l->channel)) {
@@ -94,7 +95,8 @@ static void queue_message(const struct listener *l, const char *type, struct kl_
     kl_buf_deinit(&json);
 }
 
-/* After an error that may pass, the door's next look asks again. */
+/* Queues the messages of a completed consume request and starts the next request. After a retryable error, the
+ * connection's next periodic check starts it instead. */
 static void take_messages(struct kl_topic_request *x) {
     struct partition *p = x->ctx;
     struct listener *l = p->listener;
@@ -134,7 +136,8 @@ void kl_net__pg_feeds_look(struct kl_net__pg *c) {
     }
 }
 
-/* Counted. NULL: it is no topic, or none that this user may know of. */
+/* Returns a new reference to the topic `name`, or NULL if it does not exist or the user's role may not consume
+ * topics. */
 static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice name) {
     const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
     struct kl_err ignored;
@@ -151,6 +154,7 @@ static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice n
     return topic;
 }
 
+/* Creates a listener with one consume request per partition of the topic, and starts the requests. */
 static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const struct kl_topic *topic) {
     size_t n = topic->options.partitions;
     struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
@@ -182,7 +186,7 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
     kl_net__pg_feeds_look(c);
 }
 
-/* ---- for the session ---- */
+/* ---- callbacks of the session ---- */
 
 static void on_ready(void *ctx) {
     struct kl_net__pg *c = ctx;

@@ -1,40 +1,40 @@
-/* The advisory locks of PostgreSQL connections on their way to the table that decides (pg/advisory.h): this server's,
- * or in a cluster the leader's. A connection has one claim under way at a time.
+/* Sends the advisory lock claims of PostgreSQL connections to the lock table (pg/advisory.h). A single server uses its
+ * own table, and a cluster uses the leader's. A connection has at most one claim in progress. The peer request is:
  *
- *     advisory/claim   a claim of pg/advisory.c; the answer is one byte, an enum kl_advisory_answer */
+ *     advisory/claim   a claim encoded by pg/advisory.c; the response is one byte, an enum kl_advisory_answer */
 #include "cluster/bulk.h"
 #include "cluster/members.h"
 #include "net/pg.h"
 
 #include <stdlib.h>
 
-#define WAIT_MS 20 /* between two claims of one who waits, at most */
+#define WAIT_MS 20 /* maximum delay between two claims of a waiting session */
 #define RENEW_MS 1000
 #define ASK_MS 1500
 #define THREADS 8
 
 struct kl_net__advisory {
     struct kl_advisory *table;
-    struct kl_pool *pool; /* asks the leader; NULL: there is no cluster */
+    struct kl_pool *pool; /* threads that send claims to the leader; NULL without a cluster */
 };
 
 struct kl_net__pg_locks {
     struct kl_net__pg *c;
-    struct kl_advisory_claim claim; /* the pool's while it is under way */
+    struct kl_advisory_claim claim; /* owned by the pool thread while the claim is in progress */
     struct kl_buf held;
-    struct kl_pg_locking *request; /* of the session; NULL: there is none */
-    bool is_busy;                  /* a claim is under way, or `later` is posted */
-    bool is_renewal;               /* that claim is older than the request */
+    struct kl_pg_locking *request; /* the session's pending request, or NULL */
+    bool is_busy;                  /* a claim is in progress, or the `later` timer is pending */
+    bool is_renewal;               /* the claim in progress is a renewal that was sent before `request` arrived */
     bool is_lost;
-    int64_t began_ms;           /* the request */
-    int64_t sent_ms, leased_ms; /* when the last claim was sent; the last that was taken */
+    int64_t began_ms;           /* time at which the current request began */
+    int64_t sent_ms, leased_ms; /* send times of the last claim, and of the last claim that the table accepted */
     uint16_t leader;
     enum kl_advisory_answer answer;
     struct kl_turn turn;
     struct kl_delayed later;
 };
 
-/* ---- where it is decided ---- */
+/* ---- at the lock table ---- */
 
 static enum kl_advisory_answer decide(const struct kl_net *n, const struct kl_advisory_claim *claim) {
     struct kl_cluster *cluster = kl_engine_cluster(n->o.engine);
@@ -54,12 +54,14 @@ static enum kl_rc answer_claim(
     return KL_OK;
 }
 
-/* ---- a claim ---- */
+/* ---- sending claims ---- */
 
 static void take_answer(struct kl_net__pg_locks *k);
 
 static void come_back(struct kl_task *t) { take_answer(KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task)); }
 
+/* Sends the claim to the leader, waits for the result, and posts it to the connection's event loop. Runs in the
+ * advisory pool. */
 static void ask_leader(struct kl_task *t) {
     struct kl_net__pg_locks *k = KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task);
     struct kl_net__loop *l = k->c->loop;
@@ -78,7 +80,7 @@ static void ask_leader(struct kl_task *t) {
     kl_loop_post(l->loop, t);
 }
 
-/* 0: this server, or none that is heard. */
+/* Returns the node id of the leader, or 0 if this node is the leader or no leader is responding. */
 static uint16_t other_leader(const struct kl_net *n) {
     struct kl_cluster_state s;
     if (n->advisory->pool == NULL) {
@@ -121,7 +123,7 @@ static void start_claims(struct kl_net__pg_locks *k) {
     }
 }
 
-/* The connection may be gone after it. */
+/* Ends a series of claims, and notifies the session if it is waiting. The connection may be freed during the call. */
 static void end_claims(struct kl_net__pg_locks *k) {
     struct kl_net__loop *l = k->c->loop;
     bool is_awaited = k->request != NULL;
@@ -133,7 +135,7 @@ static void end_claims(struct kl_net__pg_locks *k) {
     kl_net__loop_release(l);
 }
 
-/* False: it goes on waiting. */
+/* Returns true and sets the request's outcome if the wait must end because of a cancellation or a timeout. */
 static bool gives_up(struct kl_net__pg_locks *k, int64_t now_ms) {
     struct kl_pg_locking *r = k->request;
     const struct kl_net__loop *l = k->c->loop;
@@ -156,7 +158,8 @@ static bool gives_up(struct kl_net__pg_locks *k, int64_t now_ms) {
     return true;
 }
 
-/* A release that was not heard is not repeated: the next renewal says the same, or the lease ends. */
+/* Handles the result of a claim: completes the request, or sends another claim. A release that did not reach the leader
+ * is not repeated, because either the next renewal reports it or the lease expires. */
 static void take_answer(struct kl_net__pg_locks *k) {
     struct kl_pg_locking *r = k->request;
     int64_t now_ms = kl_clock_mono_ms();
@@ -174,16 +177,17 @@ static void take_answer(struct kl_net__pg_locks *k) {
         r->outcome = k->answer == KL_ADVISORY_BUSY ? KL_PG_LOCK_BUSY : KL_PG_LOCK_DEADLOCK;
         end_claims(k);
     } else if (gives_up(k, now_ms)) {
-        r->wish = KL_ADVISORY_NOTHING; /* it leaves its place among those that wait */
+        r->wish = KL_ADVISORY_NOTHING; /* removes the session from the lock's wait queue */
         send_claim(k);
     } else {
         kl_loop_post_later(k->c->loop->loop, &k->later, KL_MIN(1 + (now_ms - k->began_ms) / 4, WAIT_MS));
     }
 }
 
-/* ---- for the door ---- */
+/* ---- for the connection ---- */
 
-/* Administrators share their locks, so that their migrations take turns. No user has an empty name. */
+/* Administrators share one lock scope, so that their migrations are serialized. That scope is the empty name, which no
+ * user has. */
 void kl_net__pg_lock(void *ctx, struct kl_pg_locking *r) {
     struct kl_net__pg *c = ctx;
     if (c->locks == NULL) {
@@ -217,7 +221,7 @@ void kl_net__pg_locks_renew(struct kl_net__pg *c) {
     }
 }
 
-/* Only a loop that has stopped leaves a claim under way. */
+/* A claim can still be in progress here only if the event loop has stopped. */
 void kl_net__pg_locks_free(struct kl_net__pg *c) {
     if (c->locks != NULL && !c->locks->is_busy) {
         kl_buf_deinit(&c->locks->held);

@@ -1,11 +1,11 @@
-/* Logins on PostgreSQL's door. The server has to choose how it asks before it has seen a password:
+/* Authentication of PostgreSQL clients. The server must choose the method before it has seen a password:
  *
- *     the user name `token`              in clear: the password is a token, and the session is that token's user
- *     an account without a verifier      in clear: its password, from which the verifier is made then, or its token
- *     root without a password            in clear: the local root token
- *     everybody else                     SCRAM; for a name that has no password, against a verifier that nothing opens
+ *     the user name `token`           cleartext: the password is a token, and the session is that token's user
+ *     an account without a verifier   cleartext: its token, or its password, from which a verifier is then created
+ *     root without a password         cleartext: the local root token
+ *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
  *
- * Nothing is asked for in clear unless TLS or the loopback interface carries it. */
+ * Cleartext authentication is requested only over TLS or the loopback interface. */
 #include "net/pg.h"
 
 #include <stdlib.h>
@@ -17,7 +17,7 @@ struct kl_net__pg_login {
     struct kl_net__pg *c;
     struct kl_arena arena;
     struct kl_pg_login asked;
-    struct kl_user account; /* whose verifier was offered; no id: none */
+    struct kl_user account; /* account whose SCRAM verifier was offered; its id is empty if there is none */
     bool fresh, introduced;
     struct kl_task task;
     struct kl_auth_op op;
@@ -31,7 +31,7 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
     }
 }
 
-/* Each of the three ends the session's wait, after which the connection may be gone. */
+/* Rejects the login. Like challenge and admit, it resumes the session, which may free the connection. */
 static void refuse(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
     kl_count(&l->counts.pg_refused, 1);
@@ -46,6 +46,8 @@ static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     kl_net__loop_release(l);
 }
 
+/* Registers the authenticated connection with the engine and starts its session. Rejects the login if the registration
+ * fails, for example because of the user's connection limit. */
 static void admit(struct kl_net__pg *c) {
     struct kl_net__loop *l = c->loop;
     const struct kl_net_options *o = &l->net->o;
@@ -77,8 +79,9 @@ static void refuse_password(struct kl_net__pg_login *in) {
     refuse(in->c, KL_E_INVALID_CREDENTIALS, &err);
 }
 
-/* ---- how to ask ---- */
+/* ---- choosing the authentication method ---- */
 
+/* Looks up the account, and requests either a cleartext password or a SCRAM exchange from the client. */
 static void choose_challenge(struct kl_task *t) {
     struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
     struct kl_net__pg *c = in->c;
@@ -97,7 +100,8 @@ static void choose_challenge(struct kl_task *t) {
         refuse(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
-    kl_scram_mock(o->tokens, in->asked.user, &verifier); /* for everybody, so that it takes the same time */
+    /* computed for every name, so that timing does not reveal which accounts exist */
+    kl_scram_mock(o->tokens, in->asked.user, &verifier);
     bool exists = kl_user_get(o->store, in->asked.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
     bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);
     bool has_other = exists && (u.password_hash.len > 0 || (c->local && kl_slice_eq_str(u.id, "root")));
@@ -128,7 +132,8 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
 
 /* ---- passwords ---- */
 
-/* The login is that of the account as it was when its password was checked, and is compared with the newest one. */
+/* Completes a password login. The login is created from the account as it was when the password was checked, and is
+ * then compared with the current account. */
 static void on_checked(struct kl_auth_op *op) {
     struct kl_net__pg_login *in = op->ctx;
     struct kl_net__pg *c = in->c;
@@ -150,7 +155,8 @@ static void on_checked(struct kl_auth_op *op) {
     }
 }
 
-/* proof: how the password is known to be right; NULL: it has to be checked. */
+/* Submits the login to the engine. `proof` names the method that has already verified the password, or is NULL if the
+ * engine must check it. */
 static void ask_engine(struct kl_net__pg_login *in, const char *proof) {
     struct kl_net__pg *c = in->c;
     in->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
@@ -195,6 +201,8 @@ static void on_introduced(struct kl_net__introduction *introduction) {
     }
 }
 
+/* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. A provider's
+ * token is retried once after OIDC resolution. */
 static void take_token(struct kl_net__pg_login *in) {
     struct kl_net__pg *c = in->c;
     struct kl_err err;
@@ -212,7 +220,8 @@ static void take_token(struct kl_net__pg_login *in) {
     }
 }
 
-/* No password is as long as a JWT: bcrypt reads 72 bytes. */
+/* A password longer than 72 bytes is treated as a token: bcrypt limits passwords to that length, and every JWT is
+ * longer. */
 void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_login *in = c->logging_in;
@@ -231,7 +240,7 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
     }
 }
 
-/* ---- afterwards ---- */
+/* ---- after the login ---- */
 
 bool kl_net__pg_check_login(struct kl_net__pg *c) {
     enum kl_grant_state state = kl_net__login_check(c->loop, c->login);

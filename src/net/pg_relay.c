@@ -1,14 +1,14 @@
-/* Statements of PostgreSQL connections that only the leader of the cluster can run.
+/* Forwarding of PostgreSQL statements that only the cluster's leader can run.
  *
- * The session stays where its client has connected. Each such statement is one question to the leader, over the
- * members' own connections, which always have TLS (cluster/bulk.h). The leader keeps nothing of the session but its
- * open transaction, so a change of leader costs a transaction and never a connection.
+ * The session stays on the node to which the client connected. Each such statement is one peer request to the leader,
+ * sent over the connections between nodes, which always use TLS (cluster/bulk.h). The leader keeps no session state
+ * except the open transaction, so a leader change aborts a transaction but never closes a connection.
  *
  *     loop ─> pool "pg-relay" ════> a thread of the leader ─> one of its loops ─> its engine
  *
- *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request of pg/relay.c
- *     postgres/stop     u32 connection: ends its statement that runs at the leader
- *     postgres/cancel   u32 connection | u32 key: a client's cancel request that has come to another server */
+ *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request encoded by pg/relay.c
+ *     postgres/stop     u32 connection: cancels the connection's statement at the leader
+ *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
 #include "cluster/bulk.h"
 #include "cluster/members.h"
 #include "net/pg.h"
@@ -16,16 +16,16 @@
 #include <semaphore.h>
 #include <stdlib.h>
 
-#define THREADS 32      /* statements under way from this server; the leader has 128 for all members */
-#define MARGIN_MS 30000 /* beyond a statement's own time */
-#define UNLIMITED_MS (24 * 3600 * 1000LL) /* of one that has none */
+#define THREADS 32      /* concurrent statements forwarded by this node; the leader serves 128 for all nodes */
+#define MARGIN_MS 30000 /* added to the statement timeout when waiting for the leader */
+#define UNLIMITED_MS (24 * 3600 * 1000LL) /* time to wait for the leader if the statement has no timeout */
 #define NOTE_MS 2000
 #define RESULT_BYTES (KL_PEER_TEXT_MAX - ((size_t)4 << 20))
 
 struct kl_net__pg_relay {
     struct kl_pool *statements, *notes;
-    pthread_mutex_t lock;  /* guards `running` */
-    struct kl_map running; /* at the leader: connection id -> struct kl_exec */
+    pthread_mutex_t lock;  /* protects `running` */
+    struct kl_map running; /* at the leader, maps a connection id to its running struct kl_exec */
 };
 
 static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->o.engine); }
@@ -66,6 +66,8 @@ static void start_visit(struct kl_task *t) {
     }
 }
 
+/* Runs a forwarded statement on one of the event loops, and blocks until it has completed. The statement is listed in
+ * `running` meanwhile, so that it can be canceled. */
 static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
     struct kl_net__pg_relay *state = n->relay;
     struct kl_exec *x = &p->request.x;
@@ -88,7 +90,8 @@ static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
     sem_destroy(&v.ended);
 }
 
-/* The other server may not have heard yet that the login has ended. */
+/* Decodes and runs a forwarded statement, and encodes its result. The login is checked again, because the forwarding
+ * node may not know yet that it was revoked. */
 static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *answer, struct kl_err *err) {
     bool checks = kl_read_u8(r) != 0;
     struct kl_slice session = kl_read_bytes(r, 16);
@@ -112,6 +115,7 @@ static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_bu
     return KL_OK;
 }
 
+/* Handles the peer requests postgres/run, postgres/cancel and postgres/stop. */
 static enum kl_rc answer_question(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_net *n = ctx;
@@ -134,7 +138,7 @@ static enum kl_rc answer_question(
     return KL_OK;
 }
 
-/* ---- notes: nobody waits for them ---- */
+/* ---- notifications, which are sent without waiting for a result ---- */
 
 struct note {
     struct kl_task task;
@@ -184,9 +188,10 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c) {
     }
 }
 
-/* ---- at the session's server ---- */
+/* ---- at the session's node ---- */
 
-/* The leader has not answered. A transaction without its COMMIT has written nothing, so its outcome is known. */
+/* Sets the statement's error when the leader has not responded. A transaction writes nothing before its COMMIT, so the
+ * outcome of its other statements is known. */
 static void explain_silence(struct kl_pg_request *r, const struct kl_err *problem) {
     struct kl_exec *x = &r->x;
     bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
@@ -209,7 +214,8 @@ static void come_back(struct kl_task *t) {
     c->request->x.done(&c->request->x);
 }
 
-/* In the pool. The request is this thread's, as it would be the engine's. */
+/* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
+ * the meantime, as the engine would. */
 static void ask_leader(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
     struct kl_pg_request *r = c->request;
@@ -257,7 +263,7 @@ void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
     }
 }
 
-/* ---- begin and end ---- */
+/* ---- startup and shutdown ---- */
 
 void kl_net__pg_relay_start(struct kl_net *n) {
     if (cluster_of(n) == NULL) {

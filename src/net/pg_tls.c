@@ -1,7 +1,8 @@
-/* TLS for PostgreSQL's door, which begins inside a connection: OpenSSL between two buffers.
+/* TLS for PostgreSQL connections. The handshake starts in the middle of a connection, so OpenSSL runs on two memory
+ * buffers.
  *
- * The files of certificate and key are looked at once a second while clients connect, and read again when they have
- * changed. A pair that does not fit, as between the two writes of a renewal, leaves the old one in use. */
+ * While clients connect, the certificate and key files are checked at most once per second, and reloaded if they have
+ * changed. If they do not match, as between the two writes of a renewal, the previous pair stays in use. */
 #include "net/pg.h"
 
 #include <openssl/err.h>
@@ -11,15 +12,15 @@
 
 #define LOOK_MS 1000
 #define RECORD_BYTES 16384
-#define PIECE_BYTES ((size_t)64 << 10) /* that are encrypted at a time */
+#define PIECE_BYTES ((size_t)64 << 10) /* maximum number of bytes encrypted at a time */
 
-/* ---- the certificate; any thread ---- */
+/* ---- the certificate, shared by all threads ---- */
 
 struct kl_net__certificate {
     const char *cert_path, *key_path;
-    pthread_mutex_t lock; /* guards the rest */
+    pthread_mutex_t lock; /* protects the fields below */
     SSL_CTX *ctx;
-    uint64_t stamp; /* of the files that were read last */
+    uint64_t stamp; /* fingerprint of the files at the last attempt to load them */
     int64_t look_ms;
 };
 
@@ -32,6 +33,8 @@ static uint64_t stamp_of(const char *path) {
 
 static int no_passphrase(char *buf, int size, int writing, void *arg) { return 0; }
 
+/* Loads the certificate and key into a new TLS context, which replaces the current one. On an error, the current
+ * context is kept. */
 static enum kl_rc read_pair(struct kl_net__certificate *c, struct kl_err *err) {
     SSL_CTX *ctx = SSL_CTX_new(TLS_server_method());
     KL_ASSERT(ctx != NULL);
@@ -53,7 +56,7 @@ static enum kl_rc read_pair(struct kl_net__certificate *c, struct kl_err *err) {
                    : kl_fail(err, KL_E_INVALID_INPUT, "postgres.tls_cert: %s cannot be read as a certificate in PEM",
                          c->cert_path);
     }
-    SSL_CTX_free(c->ctx); /* connections have references of their own */
+    SSL_CTX_free(c->ctx); /* existing connections hold their own references to the old context */
     c->ctx = ctx;
     return KL_OK;
 }
@@ -124,7 +127,8 @@ void kl_net__tls_free(struct kl_net__tls *t) {
     }
 }
 
-/* A client can make OpenSSL answer by itself (key updates): one that does so and never reads is cut off. */
+/* A client can make OpenSSL generate output, for example with key updates. A client that does so without reading is
+ * disconnected. */
 bool kl_net__tls_input(struct kl_net__tls *t, struct kl_slice bytes, struct kl_pg *to) {
     char plain[RECORD_BYTES];
     int n;
@@ -146,7 +150,7 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
     }
     struct kl_slice plain = kl_slice_head(kl_pg_output(from), PIECE_BYTES);
     bool is_open = SSL_is_init_finished(t->ssl);
-    if (plain.len > 0) { /* after a failure there is nobody to tell */
+    if (plain.len > 0) { /* the output is discarded if the handshake is incomplete or TLS has failed */
         if (is_open && SSL_write(t->ssl, plain.ptr, (int)plain.len) <= 0) {
             ERR_clear_error();
         }

@@ -1,8 +1,8 @@
-/* A request: made, freed, and what its sender says: headers, address, body.
+/* Request objects: creation, recycling, and access to the headers, the client address and the body.
  *
- * h2o's request and the engine each hold the object. h2o lets go through a shared chunk in its memory pool, whose
- * dispose hook runs when the response was sent or the connection is gone; `req` is NULL from then on, and a later
- * answer is dropped. When neither holds it, the object returns to the loop's idle list. */
+ * Both h2o's request and an asynchronous operation can hold the object. h2o's reference is a shared chunk in its memory
+ * pool, whose dispose hook runs when the response has been sent or the connection has closed. From then on `req` is
+ * NULL, and a later response is dropped. When neither holds the object, it returns to the loop's free list. */
 #include "net/internal.h"
 
 #include <openssl/crypto.h>
@@ -50,7 +50,8 @@ void kl_net__cancel(struct kl_net__request *r) {
     kl_engine_topic_cancelled(&r->topic);
 }
 
-/* The pool of the h2o request is cleared: sent, or the connection broke. */
+/* Releases h2o's reference. Called when h2o clears the request's memory pool, after the response was sent or the
+ * connection broke. */
 static void on_request_gone(void *chunk) {
     struct kl_net__request *r = *(struct kl_net__request **)chunk;
     h2o_conn_t *conn = r->req->conn;
@@ -85,7 +86,8 @@ bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
     return false;
 }
 
-/* h2o has the names in lower case. */
+/* Returns the field of `h` for a header name, or NULL if the header is not collected. h2o has already converted names
+ * to lowercase. */
 static struct kl_slice *place_of(struct kl_net__headers *h, struct kl_slice name) {
     switch (name.len) {
     case 6:
@@ -115,7 +117,7 @@ static struct kl_slice *place_of(struct kl_net__headers *h, struct kl_slice name
     }
 }
 
-/* The first of several headers of one name counts. */
+/* Fills in r->headers. If a header is repeated, its first value is used. */
 static void find_headers(struct kl_net__request *r) {
     const h2o_headers_t *all = &r->req->headers;
     r->headers = (struct kl_net__headers){0};
@@ -127,7 +129,8 @@ static void find_headers(struct kl_net__request *r) {
     }
 }
 
-/* Several X-Forwarded-For headers are one list. It is read from its end, so the last header comes first. */
+/* Sets r->ip to the client address that a trusted proxy reports. Multiple X-Forwarded-For headers form one list that is
+ * read from its end, so the last header is processed first. */
 static void find_forwarded(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     const h2o_headers_t *all = &r->req->headers;
@@ -146,7 +149,8 @@ static void find_forwarded(struct kl_net__request *r) {
     }
 }
 
-/* Who the client is. A request that was forwarded is never local, even when the proxy is. */
+/* Determines the client's address and whether the client is local. A proxied request is never local, even if the proxy
+ * is on this machine. */
 static void find_client(struct kl_net__request *r) {
     const struct kl_net__conn *c = kl_net__conn_of(r);
     const struct kl_net__headers *h = &r->headers;
@@ -177,6 +181,7 @@ static void choose_id(struct kl_net__request *r) {
     }
 }
 
+/* Returns a request object from the loop's free list, or allocates a new one. */
 static struct kl_net__request *take_idle(struct kl_net__loop *l) {
     struct kl_net__request *r = l->idle;
     if (r) {
@@ -194,7 +199,7 @@ static struct kl_net__request *take_idle(struct kl_net__loop *l) {
     return r;
 }
 
-/* "http://host/path?query" says the same as "/path?query". Returns where that begins. */
+/* Returns the offset at which the path begins, so that "http://host/path?query" is treated like "/path?query". */
 static size_t skip_origin(struct kl_slice target) {
     const char *sep =
         target.len && target.ptr[0] != '/' ? memmem(target.ptr, KL_MIN(target.len, (size_t)8), "://", 3) : NULL;
@@ -222,7 +227,8 @@ struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *r
     r->start_ns = kl_clock_mono_ns();
     r->end_ns = 0;
     r->retry_s = 0;
-    /* An error shows these, also one before authentication: none may be an earlier request's. */
+    /* Error responses include these fields even before authentication, so they must not keep an earlier request's
+     * values. */
     r->session.actor = r->auth.user = r->exec.transaction_id = KL_SLICE_NONE;
     r->session.actor_role = KL_ROLE_ANONYMOUS;
     r->exec.parts = NULL;
@@ -264,7 +270,8 @@ size_t kl_net__empty_line(struct kl_slice in) {
     return kl_slice_starts_with(in, KL_S("\r\n")) ? 2 : kl_slice_starts_with(in, KL_S("\n")) ? 1 : 0;
 }
 
-/* h2o removes these headers from its list. The socket's buffer still has the request from its first line on. */
+/* h2o removes the framing headers from its header list, so they are counted in the socket's buffer, which still holds
+ * the request from its first line. */
 bool kl_net__is_ambiguous(const struct kl_net__request *r) {
     h2o_conn_t *conn = r->req->conn;
     const h2o_buffer_t *input = conn->callbacks->get_socket(conn)->input;
@@ -276,7 +283,7 @@ bool kl_net__is_ambiguous(const struct kl_net__request *r) {
         return false;
     }
     if (!kl_slice_starts_with(in, kl_net__slice(r->req->method))) {
-        return true; /* its headers cannot be counted */
+        return true; /* the buffer does not start with this request, so its headers cannot be checked */
     }
     while ((at = memchr(at, '\n', (size_t)(end - at))) && ++at < end && *at != '\r' && *at != '\n') {
         found += frames_body(at, (size_t)(end - at));
@@ -352,7 +359,7 @@ void kl_net__charge(struct kl_net__request *r) {
     }
 }
 
-/* Clears everything but the 700 bytes of the error's texts, which are empty when their first byte is 0. */
+/* Skips the 700 bytes of the error's strings, which only need their first byte set to 0. */
 void kl_net__clear_exec(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     size_t before = offsetof(struct kl_exec, err), after = before + sizeof x->err;

@@ -1,6 +1,6 @@
-/* The sink of a SQL request: results become JSON in the response's buffer as they arrive, from
- * whichever thread produces them (one at a time; the request is held meanwhile). The shape is sql_response of
- * api/messages.def. */
+/* The result sink of an SQL request. Results are written as JSON into the response buffer as they arrive, by whichever
+ * thread produces them. Only one thread writes at a time, and the request is held meanwhile. The format is sql_response
+ * of api/messages.def. */
 #include "net/internal.h"
 
 static struct kl_net__request *owner(struct kl_sink *s) {
@@ -23,8 +23,8 @@ static enum kl_rc check_room(const struct kl_net__request *r, struct kl_err *err
     return KL_OK;
 }
 
-/* SUBSCRIBE TO describes its subscription in a column that clients read as an object; -1: it is not
- * there. */
+/* Returns the index of the column in which SUBSCRIBE TO describes its subscription, or -1 if there is none. Clients
+ * read that column as a JSON object. */
 static int subscription_column(const struct kl_sink_col *cols, size_t n) {
     if (n < 3 || !kl_slice_eq(cols[0].name, KL_S("status"))) {
         return -1;
@@ -62,6 +62,7 @@ static void put_cell(struct kl_net__request *r, const struct kl_val *vals, size_
     }
 }
 
+/* Appends a row to the response as a JSON array. Fails if the request was canceled or the result is too large. */
 static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_net__request *r = owner(s);
     if (atomic_load_explicit(&r->exec.cancelled, memory_order_relaxed)) {

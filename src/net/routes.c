@@ -1,20 +1,27 @@
-/* Which endpoint answers which path. One handler for every path: the table is short and the order
- * of checks (limits, preflight, method) is the same for all. */
+/* Maps paths to endpoints. One h2o handler serves every path, because the table is short and all paths need the same
+ * checks in the same order: limits, preflight, method. */
 #include "net/internal.h"
 #include "net/oauth.h"
 
 enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8 };
 
 struct route {
-    const char *path; /* whole, or up to a last '/' that more follows */
+    const char *path; /* exact path, or a prefix if it ends in '/' */
     unsigned methods;
     void (*run)(struct kl_net__request *r);
     unsigned flags;
 };
-/* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
- * in a cluster, the leader's to answer, but for GET. At a server that is being filled, STORE: the same; STORE_HERE:
- * refused, since the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was
- * committed. OF_NODE: X-Kalam-Node may say whose it is. EXACT: the path ends in '/' but is not a prefix. */
+/* Route flags:
+ *
+ *     AUTH_ENVELOPE   errors are sent as an error_response
+ *     UNLIMITED       exempt from the per-address rate limit; used for probes
+ *     LEADER          in a cluster, forwarded to the leader unless the method is GET or HEAD
+ *     STORE           forwarded to the leader while this node awaits a snapshot transfer
+ *     STORE_HERE      rejected in that state, because the response is too long to be forwarded
+ *     NODE_HEADER     X-Kalam-Node may select the node that responds
+ *     EXACT           the path ends in '/' but is not a prefix
+ *
+ * LEADER and STORE_HERE routes also wait for the read barrier. */
 enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32, EXACT = 64 };
 
 static const struct route routes[] = {

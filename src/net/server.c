@@ -1,12 +1,12 @@
-/* Listeners, loops, and how they start and end.
+/* Listeners and event loops, and their startup and shutdown.
  *
- * Each loop has its own listening socket on the same address (SO_REUSEPORT), so that the kernel
- * spreads connections and a connection lives and dies on one loop. h2o parses HTTP/1; its global
- * configuration is shared and immutable once loops run.
+ * Each loop has its own listening socket on the same address (SO_REUSEPORT), so the kernel distributes connections and
+ * each connection stays on one loop. h2o parses HTTP/1. Its global configuration is shared, and immutable once the
+ * loops run.
  *
- * Ending: stop (listeners closed, WebSockets told to go, keep-alive off) -> the engine finishes
- * what was accepted, its answers are sent -> finish (idle connections see end of file; loops end
- * when every connection is gone or time is up) -> free. */
+ * Shutdown has these steps: stop closes the listeners and WebSockets and disables keep-alive; the engine completes the
+ * accepted requests and their responses are sent; finish closes idle connections and ends each loop when it has no
+ * connections left or the timeout expires; free releases the memory. */
 #include "net/pg.h"
 
 #include "mcp/mcp.h"
@@ -21,16 +21,18 @@
 #include <xxhash.h>
 
 #define FINISH_POLL_MS 20
-/* Clients get time to go elsewhere by their number: those of one machine, all at once, would time out there. */
+/* Time allowed per client for moving to another server. The total grows with the number of clients, because they would
+ * time out at the new server if they all connected at once. */
 #define MOVE_EACH_MS 5
-#define MOVE_MS 20000     /* at most; with what follows, less than the 30 s that supervisors often give */
-#define MOVE_LATE_MS 5000 /* for slow ones; the wait ends when all have gone */
-#define SCRAPES_MAX 16    /* of /metrics that wait */
+#define MOVE_MS 20000     /* upper limit; with the later steps it stays below the 30 s that supervisors often allow */
+#define MOVE_LATE_MS 5000 /* extra time for slow clients; the wait ends early once all have left */
+#define SCRAPES_MAX 16    /* maximum number of queued /metrics requests */
 
 #ifdef __SANITIZE_ADDRESS__
-/* h2o keeps buffers to use again in lists of their thread, and has no call that gives them back. DuckDB forgets a
- * few bytes of some aggregates' states when their query fails. */
+/* h2o keeps buffers for reuse in thread-local lists and has no function that frees them. DuckDB leaks a few bytes of
+ * some aggregate states when a query fails. */
 const char *__lsan_default_suppressions(void);
+/* Returns the known leaks that LeakSanitizer should ignore. */
 const char *__lsan_default_suppressions(void) {
     return "leak:h2o_mem_alloc_recycle\nleak:duckdb::LinkedList\nleak:duckdb::AggregateExecutor";
 }
@@ -38,9 +40,10 @@ const char *__lsan_default_suppressions(void) {
 
 /* ---- connections ---- */
 
-/* One address may have a quarter of all HTTP connections. WebSockets do not count: they have shown a token. Addresses
- * are hashed into KL_NET__ADDRESS_SLOTS counters, so two of them may share a quarter. *ret: the counter, or
- * NULL for this machine and trusted proxies, which have no limit. */
+/* Counts a connection against its address, and returns false if the address already has a quarter of max_connections.
+ * WebSockets are not counted, because they authenticate with a token. Addresses are hashed into KL_NET__ADDRESS_SLOTS
+ * counters, so two addresses may share one limit. *ret receives the counter, or NULL for this machine and for trusted
+ * proxies, which have no limit. */
 static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint32_t **ret) {
     struct kl_slice site = kl_ip_site(ip);
     uint64_t seed;
@@ -80,8 +83,8 @@ static bool peer_of(uv_tcp_t *tcp, struct kl_ip *ret) {
            kl_ip_from_sockaddr((struct sockaddr *)&sa, ret);
 }
 
-/* A message of PostgreSQL's protocol begins with its length, of which the first byte is 0. h2o closes its end of such a
- * connection when it is told of an error. */
+/* Detects the protocol from the first byte. A PostgreSQL startup message begins with its length, whose first byte is 0.
+ * For such a connection, an error is passed to h2o so that it closes its own socket. */
 static void on_first_read(h2o_socket_t *sock, const char *err) {
     struct kl_net__conn *c = sock->on_close.data;
     if (!err && sock->input->size == 0) {
@@ -95,6 +98,8 @@ static void on_first_read(h2o_socket_t *sock, const char *err) {
     sock->_cb.read(sock, err);
 }
 
+/* Accepts a connection and passes it to h2o, or closes it immediately if a connection or descriptor limit has been
+ * reached. */
 static void on_connection(uv_stream_t *listener, int status) {
     struct kl_net__loop *l = listener->data;
     struct kl_net *n = l->net;
@@ -170,9 +175,9 @@ static int port_of(int fd) {
                                     : ntohs(((struct sockaddr_in *)&sa)->sin_port);
 }
 
-/* Another process of this user could share a port that has SO_REUSEPORT: the first socket is
- * bound without it, so that an occupied port is an error, and gets it before the others are
- * bound. */
+/* Creates and binds a listening socket. Returns its descriptor, or -1 on an error. Another process of the same user
+ * could share a port that has SO_REUSEPORT. The first socket is therefore bound without that option, which makes an
+ * occupied port an error, and gets the option before the other sockets are bound. */
 static int open_listener(const struct addrinfo *ai, int port, bool first, struct kl_err *err) {
     int one = 1;
     int fd = socket(ai->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -215,7 +220,8 @@ void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
     }
 }
 
-/* The sockets that were kept, as far as the configuration still wants them. Returns how many. */
+/* Stores in `fds` the sockets inherited from before an exec that still match the configuration, and closes the others.
+ * Returns the number of sockets stored. */
 static unsigned take_listeners(struct kl_net *n, const struct addrinfo *ai, int *fds) {
     unsigned taken = 0;
     char *end;
@@ -238,6 +244,7 @@ static unsigned take_listeners(struct kl_net *n, const struct addrinfo *ai, int 
     return taken;
 }
 
+/* Gives each loop a listening socket, reusing inherited sockets first, and sets n->port. */
 static enum kl_rc open_listeners(struct kl_net *n, struct kl_err *err) {
     struct addrinfo *ai = NULL;
     int fds[256];
@@ -283,7 +290,7 @@ static void init_config(struct kl_net *n) {
     h2o_config_init(&n->config);
     n->config.server_name = h2o_iovec_init(H2O_STRLIT("kalamdb"));
     n->config.max_request_entity_size = KL_MIN(n->o.max_body_bytes, KL_NET__SHORT_BODY);
-    /* one clock for an idle connection, for headers and for the body: a slow sender is cut off */
+    /* One timeout covers the idle time, the headers and the body, so a slow sender is disconnected. */
     n->config.http1.req_timeout = (uint64_t)n->o.keepalive_s * 1000;
     n->config.http1.upgrade_to_http2 = 0;
     n->host = h2o_config_register_host(&n->config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
@@ -293,6 +300,7 @@ static void init_config(struct kl_net *n) {
     kl_net__install_error_filter(&n->host->fallback_path);
 }
 
+/* Creates event loop `i` with its h2o context, caches and timers. */
 static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     struct kl_net__loop *l = &n->loops[i];
     l->net = n;
@@ -327,7 +335,8 @@ static struct kl_limiter *limiter(uint32_t per_sec) {
     return kl_limiter_new(&(struct kl_limiter_options){.per_sec = per_sec});
 }
 
-/* For one user at least the largest file, which may go to a SHARED table and count for nobody there. */
+/* Creates the budget for uploads in progress. Each user may stage at least the largest allowed file, because a file in
+ * a SHARED table counts against no user's quota. */
 static struct kl_budget *staging_budget(const struct kl_file_rules *rules) {
     const size_t any = SIZE_MAX / 4;
     return kl_budget_new(any, rules->user_bytes ? (size_t)KL_MAX(rules->user_bytes, rules->max_bytes) : any);
@@ -384,7 +393,8 @@ void kl_net_set_root_token(struct kl_net *n, struct kl_slice token) {
 
 bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0; }
 
-/* None runs on the caller's thread: the main one's stack is smaller than kl_thread_stacks says. */
+/* No loop runs on the caller's thread, because the main thread's stack is smaller than the size that kl_thread_stacks
+ * sets. */
 void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
     kl_net__advisory_start(n);
@@ -397,8 +407,9 @@ void kl_net_run(struct kl_net *n) {
     }
 }
 
-/* ---- end ---- */
+/* ---- shutdown ---- */
 
+/* Starts the shutdown of one loop: stops listening and begins to close its long-lived connections. */
 static void on_stop(struct kl_task *t) {
     struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, stop_task, t);
     if (l->phase == KL_NET_SERVING) {
@@ -429,7 +440,7 @@ static bool others_go_on(const struct kl_net *n) {
         kl_cluster_state(c, &s);
     }
     for (size_t i = 0; i < s.n_members; i++) {
-        reachable += s.members[i].reachable; /* this server is, too */
+        reachable += s.members[i].reachable; /* the count includes this node */
     }
     return reachable > 1;
 }
@@ -438,7 +449,7 @@ void kl_net_move(struct kl_net *n) {
     if (!others_go_on(n)) {
         return;
     }
-    n->moved_by_ms = INT64_MAX; /* before the count: whoever it misses is turned away */
+    n->moved_by_ms = INT64_MAX; /* set before reading the count, so that a client missing from the count is rejected */
     const uint64_t count = atomic_load(&n->n_moving);
     n->move_ms = (int64_t)KL_MIN(count * MOVE_EACH_MS, (uint64_t)MOVE_MS);
     n->moved_by_ms = kl_clock_mono_ms() + n->move_ms;
@@ -463,7 +474,7 @@ void kl_net_stop(struct kl_net *n) {
     pthread_mutex_unlock(&n->lock);
 }
 
-/* h2o closes a connection that waits for a request when it reads the end of file. */
+/* Shuts down the input of all HTTP connections. h2o closes an idle connection when it reads the end of file. */
 static void hang_up(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
         struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, link, at);
@@ -500,6 +511,7 @@ void kl_net_finish(struct kl_net *n, int64_t timeout_ms) {
     }
 }
 
+/* Frees a loop that has ended, or that was only partly initialized. */
 static void free_loop(struct kl_net__loop *l) {
     if (!l->loop) {
         return;
@@ -520,7 +532,7 @@ static void free_loop(struct kl_net__loop *l) {
     if (l->ctx_ready) {
         h2o_context_dispose(&l->ctx);
     }
-    kl_loop_free(l->loop); /* runs the close callbacks, which need the memory of this struct */
+    kl_loop_free(l->loop); /* runs the close callbacks, which still use the handles in this struct */
     kl_engine_loop_free(l->engine);
     free(l->transports);
     free(l->wheel);

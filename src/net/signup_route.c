@@ -1,7 +1,7 @@
-/* The endpoints under /v1/api/auth with which people get an account, or get back into it: signup, anonymous, confirm,
- * recover, reset.
+/* Endpoints under /v1/api/auth for creating and recovering accounts: signup, anonymous, confirm, recover and reset.
  *
- * kl_engine_signup changes the account. Where the caller is its user from then on, a login follows. */
+ * kl_engine_signup changes the account. If the operation establishes that the caller is the account's user, a login
+ * follows. */
 #include "engine/users/signup.h"
 #include "net/internal.h"
 
@@ -9,7 +9,7 @@
 
 #define BODY_MAX 4096
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void respond_session(struct kl_auth_op *login) {
     struct kl_net__request *r = login->ctx;
@@ -27,6 +27,8 @@ static void respond_session(struct kl_auth_op *login) {
     kl_net__respond_json(r, 200);
 }
 
+/* Completes a sign-up operation. Logs the user in if the operation returned one, and otherwise responds that an email
+ * is being sent. */
 static void on_signup_done(struct kl_signup_op *op) {
     struct kl_net__request *r = op->ctx;
     if (op->password.len) {
@@ -62,8 +64,9 @@ static void on_signup_done(struct kl_signup_op *op) {
 
 /* ---- requests ---- */
 
-/* What makes an account or a mail has a limit for the hour, beside that of logins. The limiter counts in seconds, so
- * its clock runs 3,600 times slower. */
+/* Applies the hourly limit on requests that create an account or send an email, in addition to the login limit.
+ * Responds and returns false if it is exceeded. The limiter works in seconds, so it is given a clock that runs 3,600
+ * times slower. */
 static bool admit_hourly(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     if (r->local || kl_limiter_take(n->signups, kl_ip_site(&r->ip), r->start_ns / 3600)) {
@@ -76,6 +79,7 @@ static bool admit_hourly(struct kl_net__request *r) {
     return false;
 }
 
+/* Submits a copy of the sign-up operation to the engine. Operations without a token count against the hourly limit. */
 static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *given) {
     if (given->token.ptr == NULL && !admit_hourly(r)) {
         return;

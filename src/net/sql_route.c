@@ -1,14 +1,14 @@
-/* POST /v1/api/sql: from a request's bytes to the engine and back.
+/* POST /v1/api/sql: parses the request, runs it in the engine and sends the response.
  *
- * The body is the request's own first: the engine's threads read SQL and parameters
- * from there, whatever becomes of the connection. */
+ * The request takes ownership of the body first, because the engine's threads read the SQL and the parameters from it
+ * even after the connection has closed. */
 #include "net/internal.h"
 
 #include <stdlib.h>
 
 #define NS_MAX 64
-#define KEY_MAX 255                    /* of an Idempotency-Key */
-#define SPARE_BYTES ((size_t)64 << 10) /* that a body may keep while it is sent */
+#define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
+#define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
 
 static void respond_too_large(struct kl_net__request *r) {
     struct kl_err err = {0};
@@ -17,10 +17,11 @@ static void respond_too_large(struct kl_net__request *r) {
     kl_net__respond_failure(r, KL_E_TOO_LARGE, &err);
 }
 
-/* Messages that the answer hands out. */
+/* Returns the topic messages of an undelivered response to their consumer group. */
 static void give_back(struct kl_net__request *r) { kl_engine_exec_unread(r->loop->engine, &r->exec); }
 
-/* Its body is still as it came: reading changes a long one, of which only a follower keeps a copy. */
+/* Returns true if the request can be forwarded, which requires its original body. Parsing modifies a long body in
+ * place, and only a follower keeps a copy. */
 static bool can_be_passed_on(const struct kl_net__request *r) {
     return !r->passed_on && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->kept.ptr || !r->whole.data);
 }
@@ -75,13 +76,14 @@ static void refuse_rate(struct kl_net__request *r) {
     kl_net__respond_failure(r, KL_E_RATE_LIMIT, &err);
 }
 
-/* The agents of a user count together, and apart from the user, who must get through with DROP TOKEN. */
+/* A user's agents share one rate limit that is separate from the user's own, so that the user can always run DROP
+ * TOKEN. */
 bool kl_net__allowed_rate(struct kl_net__request *r) {
     char agents[KL_USER_ID_MAX + 1];
     struct kl_slice who = r->session.actor;
     if (r->session.agent) {
         memcpy(agents, who.ptr, who.len);
-        agents[who.len] = '\0'; /* no user's id has one */
+        agents[who.len] = '\0'; /* user ids contain no NUL, so this key cannot collide with one */
         who = kl_slice(agents, who.len + 1);
     }
     if (kl_limiter_take(r->loop->net->queries, who, r->start_ns)) {
@@ -123,6 +125,7 @@ static void read_text(struct kl_net__request *r) {
     r->exec.rc = kl_msg_read_sql_request((char *)text.ptr, text.len, &r->arena, &r->sql, &r->exec.err);
 }
 
+/* Copies the statements and the transaction options of the request body into r->exec. */
 static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
     struct kl_exec *x = &r->exec;
     size_t n = KL_MAX(body->n_statements, 1u);
@@ -150,7 +153,8 @@ static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice given, struct
                      "max_staleness_ms must be a whole number of milliseconds, or -1 for any age");
 }
 
-/* An empty key is a mistake: the client would think that it had one. */
+/* Sets up idempotency if the request has an Idempotency-Key. An empty key is an error, because the client would wrongly
+ * assume that retries are safe. */
 static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     struct kl_slice key = r->headers.idempotency_key;
     if (!key.ptr) {
@@ -187,7 +191,8 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     return KL_OK;
 }
 
-/* Others are tried here first. What the engine refuses goes to the leader then. */
+/* Returns true if the request obviously needs the leader. Other requests are tried locally first, and are forwarded if
+ * the engine rejects them. */
 static bool is_for_leader(const struct kl_msg_sql_request *body) {
     static const char *const words[] = {
         "insert", "update", "delete", "create", "drop", "alter", "truncate", "begin", "start", "grant", "revoke"};
@@ -200,6 +205,7 @@ static bool is_for_leader(const struct kl_msg_sql_request *body) {
     return is;
 }
 
+/* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */
 static void execute(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     enum kl_rc rc = x->rc;
@@ -217,6 +223,7 @@ static void execute(struct kl_net__request *r) {
     kl_engine_exec(r->loop->engine, x);
 }
 
+/* Handles an authenticated request: applies the rate limit, parses the JSON or multipart body and executes it. */
 static void run(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     struct kl_slice body;
@@ -230,7 +237,7 @@ static void run(struct kl_net__request *r) {
         (follows ? kl_net__forward(r) : kl_net__multipart(r, body));
         return;
     }
-    if (rc == KL_OK && follows && r->whole.data) { /* reading it changes it */
+    if (rc == KL_OK && follows && r->whole.data) { /* keep a copy for forwarding, because parsing modifies the body */
         r->kept = kl_arena_dup(&r->arena, body);
     }
     rc = rc == KL_OK ? take_text(r, body, &x->err) : rc;

@@ -1,4 +1,4 @@
-/* What the server counts, summed over its loops. */
+/* The server's counters, summed over its event loops. */
 #include "net/internal.h"
 
 #include <stdio.h>
@@ -17,10 +17,11 @@ void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak) {
     }
 }
 
+/* Adds the counters of one event loop to *ret. */
 static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     uint64_t ended = atomic_load(&c->ended), requests = atomic_load(&c->requests);
     ret->requests += requests;
-    ret->in_progress += requests - KL_MIN(ended, requests); /* it counts on meanwhile */
+    ret->in_progress += requests - KL_MIN(ended, requests); /* the loop keeps counting while these values are read */
     ret->accepted += atomic_load(&c->accepted);
     ret->forwarded += atomic_load(&c->forwarded);
     ret->forward_failures += atomic_load(&c->forward_failures);
@@ -52,7 +53,7 @@ void kl_net_stats(struct kl_net *n, struct kl_net_stats *ret) {
     }
 }
 
-/* "2026-01-31 12:00:00" from the compiler's "Jan 31 2026". */
+/* Converts the compiler's date format, "Jan 31 2026", to "2026-01-31 12:00:00". */
 const char *kl_net_build_date(void) {
     static _Thread_local char text[40];
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";

@@ -1,8 +1,8 @@
-/* /v1/streams/: the Durable Streams protocol (docs/streams.md), for the files that speak it.
+/* Declarations shared by the files that implement the Durable Streams protocol at /v1/streams/ (docs/streams.md).
  *
- *   stream_route.c   the path, who asks, the method
+ *   stream_route.c   authentication, path parsing and dispatch by method
  *   stream_write.c   PUT, POST, DELETE
- *   stream_read.c    GET and HEAD: a page, a long poll, server-sent events
+ *   stream_read.c    GET and HEAD: single pages, long polling and server-sent events
  *   stream_text.c    paths, headers and errors */
 #ifndef KL_NET_STREAM_H
 #define KL_NET_STREAM_H
@@ -11,31 +11,36 @@
 #include "engine/durable/durable.h"
 #include "net/internal.h"
 
-/* In the request's arena. */
+/* State of a stream request, allocated in the request's arena. */
 struct kl_net__stream {
-    const char *path;    /* below KL_NET__STREAMS, decoded */
-    uint64_t generation; /* of the tokens, when the caller's was known to hold */
+    const char *path;    /* decoded path, relative to KL_NET__STREAMS */
+    uint64_t generation; /* token generation at which the caller's token was last found valid */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
 };
 
 /* ---- stream_text.c ---- */
-/* The stream that a path names, with or without KL_NET__STREAMS in front; in the request's arena. */
+/* Decodes and validates a stream path, which may start with KL_NET__STREAMS. *ret is allocated in the request's arena.
+ * Returns KL_E_INVALID_INPUT for an invalid path. */
 enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice given, const char **ret, struct kl_err *err);
+/* Adds a response header whose value is a decimal number. */
 void kl_net__add_number(struct kl_net__request *r, const char *lower_name, uint64_t n);
-/* Stream-Next-Offset, and Stream-Closed when that is the end. */
+/* Adds the Stream-Next-Offset header, and Stream-Closed if `at` is the end of a closed stream. */
 void kl_net__stream_position(struct kl_net__request *r, const struct kl_durable_stream *s, struct kl_durable_offset at);
-/* Headers of every answer: whatever a stream holds, no browser runs it and no shared cache keeps it. */
+/* Adds the headers that every stream response needs: they keep browsers from executing the content and shared caches
+ * from storing it. `cacheable` permits private caching. */
 void kl_net__stream_guard(struct kl_net__request *r, bool may_keep);
-/* Fills in the rest of an agent's call, whose callback is set, and logs its beginning. `source` is that of a fork, or
- * NULL. The caller holds the request. */
+/* Fills in the remaining fields of an agent's call, whose callback must be set, and logs the start of the call.
+ * `source` is the source path of a fork, or NULL. The caller must hold the request. */
 void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call);
-/* Answers with an error. refusal counts with KL_E_DECLINED. */
+/* Responds with an error. `refusal` selects the status if rc is KL_E_DECLINED. */
 void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err);
 
-/* ---- each answers the request ---- */
+/* ---- method handlers: each one responds to the request ---- */
+/* Handles PUT (create), POST (append or close) and DELETE for an authenticated request. */
 void kl_net__stream_write(struct kl_net__request *r);
+/* Handles GET and HEAD for an authenticated request. */
 void kl_net__stream_read(struct kl_net__request *r);
 
 #endif

@@ -1,13 +1,13 @@
-/* GET and HEAD of a durable stream: a page from an offset, at once or (live=long-poll) when there is one, or
- * (live=sse) page after page as server-sent events.
+/* GET and HEAD of a durable stream. A read returns one page from an offset, either immediately or when data is
+ * available (live=long-poll), or it returns successive pages as server-sent events (live=sse).
  *
- *   read_page ─ here, or in the pool ─> on_page ─> answer, or events ─ h2o has written them ─> read_page
- *       ^                                  │ nothing new
- *       └── a commit, the time, a token ── wait
+ *   read_page ─ on the loop or in the pool ─> on_page ─> response, or events ─ written by h2o ─> read_page
+ *       ^                                        │ no new data
+ *       └── commit, timeout or token change ─── wait
  *
- * A reader is in one of these steps at a time, and held while it waits or the pool reads. The next page is read when
- * the last one has gone, so a slow client costs one page and a waiting one none. The caller's token is looked at after
- * each read, before anything is sent.
+ * A reader is in one of these steps at a time, and its request is held while it waits or the pool reads. The next page
+ * is read only after the previous one has been sent, so a slow client holds one page in memory and a waiting client
+ * holds none. The caller's token is checked after each read, before anything is sent.
  *
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
@@ -17,7 +17,7 @@
 
 #define PAGE_BYTES ((size_t)1 << 20)
 #define EVENT_BYTES ((size_t)64 << 10)
-#define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; this and the next are the protocol's */
+#define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; the protocol defines this value and the next */
 #define CURSOR_STEP_S 20
 #define NS_PER_SEC INT64_C(1000000000)
 
@@ -28,12 +28,12 @@ struct kl_net__stream_reader {
     struct kl_durable_waiter waiter;
     enum kl_rc rc;
     h2o_generator_t generator;
-    bool has_begun;            /* EVENTS: the head of the answer is out */
-    uint64_t cursor;           /* the lowest that may be answered */
-    int64_t checked_ns;        /* when the token was looked at */
-    int64_t quiet_until_ns;    /* then the client hears that nothing has come */
-    struct kl_agent_call call; /* session NULL: the caller is not an agent */
-    bool has_logged_end;       /* of the call; later pages only raise its count */
+    bool has_begun;            /* in EVENTS mode, the response headers have been sent */
+    uint64_t cursor;           /* lowest cursor value that the response may contain */
+    int64_t checked_ns;        /* time of the last token check */
+    int64_t quiet_until_ns;    /* deadline after which the client is sent an empty result */
+    struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the caller is not an agent */
+    bool has_logged_end;       /* the end of the call has been logged; later pages only increase its row count */
     bool is_page_logged;
 };
 
@@ -45,7 +45,8 @@ static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offs
 
 static bool has_news(const struct kl_durable_read *x) { return x->next.appends > x->from.appends; }
 
-/* It only has to differ from the client's last one, so that a cache does not answer the next poll. */
+/* Returns the cursor for the response. It only needs to differ from the client's previous cursor, so that the next poll
+ * is not served from a cache. */
 static uint64_t next_cursor(const struct kl_net__stream_reader *d) {
     int64_t steps = (kl_clock_wall_us() / KL_US_PER_SEC - CURSOR_EPOCH_S) / CURSOR_STEP_S;
     return KL_MAX((uint64_t)KL_MAX(steps, 0), d->cursor);
@@ -61,13 +62,16 @@ static bool has_expired(const struct kl_net__request *r) {
     return kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s;
 }
 
+/* Checks that the caller's token is still valid. The full check is skipped if the token generation is unchanged, except
+ * for an agent's live reader. */
 static enum kl_rc check_token(struct kl_net__request *r) {
     uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
     if (r->waited && has_expired(r)) {
         return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "Token expired");
     }
     r->stream->reader->checked_ns = kl_clock_mono_ns();
-    if (generation == r->stream->generation && !(r->session.agent && r->waited)) { /* DROP TOKEN begins no generation */
+    if (generation == r->stream->generation && !(r->session.agent && r->waited)) {
+        /* DROP TOKEN does not advance the generation */
         return KL_OK;
     }
     if (!r->token.ptr && r->waited) {
@@ -108,10 +112,10 @@ static void wait_for_news(struct kl_net__stream_reader *d) {
     kl_durable_wait(engine_of(d->r), &d->waiter, &d->read);
 }
 
-/* The client has gone, or the server stops. */
+/* Returns true if the client has disconnected or the server is stopping. */
 static bool must_end(const struct kl_net__request *r) { return r->exec.cancelled || r->loop->phase != KL_NET_SERVING; }
 
-/* ---- one answer ---- */
+/* ---- single responses ---- */
 
 static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stream *s) {
     char room[48];
@@ -124,7 +128,7 @@ static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stre
     }
 }
 
-/* True: the client has this page. */
+/* Adds the page's ETag header. Returns true if If-None-Match shows that the client already has this page. */
 static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) {
     char tag[80];
     snprintf(tag, sizeof tag, "\"%016llx:%llu:%llu%s\"", (unsigned long long)x->stream.id,
@@ -136,6 +140,8 @@ static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) 
     return kl_header_has_token(kl_net__header(r, "if-none-match"), tag);
 }
 
+/* Responds with the page that was read: status 200, 304 if the client already has it, or 204 for a long poll without
+ * new data. */
 static void answer_page(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     const struct kl_durable_read *x = &d->read;
@@ -159,7 +165,8 @@ static void answer_page(struct kl_net__stream_reader *d) {
 
 /* ---- events ---- */
 
-/* Every line of the text is a field of its own, so no text ends the event. A reader drops one space after the colon. */
+/* Writes each line of `text` as a separate data field, so that the content cannot end the event. A leading space is
+ * doubled, because clients drop one space after the colon. */
 static void put_lines(struct kl_buf *out, struct kl_slice text) {
     for (size_t at = 0, end; at <= text.len; at = end + 1) {
         for (end = at; end < text.len && text.ptr[end] != '\n' && text.ptr[end] != '\r'; end++) {
@@ -214,7 +221,7 @@ static void begin_events(struct kl_net__stream_reader *d) {
     d->has_begun = true;
     d->generator = (h2o_generator_t){on_sent, NULL};
     kl_net__stream_guard(r, true);
-    kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* for nginx */
+    kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
     if (!kl_durable_is_text(d->read.stream.content_type)) {
         kl_net__add_header(r, "stream-sse-data-encoding", KL_S("base64"));
     }
@@ -223,7 +230,7 @@ static void begin_events(struct kl_net__stream_reader *d) {
     kl_net__list_del(&r->sending);
 }
 
-/* The client asks again from its offset, and is told the reason then. */
+/* Ends the event stream. The client reconnects from its offset, and receives any error in the new response. */
 static void end_events(struct kl_net__request *r) {
     r->req->http1_is_persistent &= r->loop->phase == KL_NET_SERVING;
     h2o_send(r->req, NULL, 0, H2O_SEND_STATE_FINAL);
@@ -245,13 +252,14 @@ static void send_events(struct kl_net__stream_reader *d) {
     restart_quiet(d);
     h2o_iovec_t events = h2o_iovec_init(r->out.data, r->out.len);
     bool is_last = is_at_tail(&d->read) && d->read.stream.closed;
-    kl_net__sending(r, SIZE_MAX); /* however short they are, the socket may be full */
+    kl_net__sending(r, SIZE_MAX); /* watch for a stalled client, because even short events can block on a full socket */
     h2o_send(r->req, &events, 1, is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
 /* ---- reading ---- */
 
-/* Its readers would wait for commits that go past it. */
+/* Returns true if this node has lost contact with its cluster, so that its readers would wait for commits that it does
+ * not receive. */
 static bool is_cut_off(const struct kl_net__request *r) {
     struct kl_cluster *c = kl_engine_cluster(engine_of(r));
     return c && kl_cluster_staleness_ms(c) > r->loop->net->o.leader_timeout_ms;
@@ -291,6 +299,8 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     return true;
 }
 
+/* Continues after a page has been read: checks the token, logs an agent's read, and then sends the page, waits for data
+ * or ends the response. */
 static void on_page(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = r->stream->reader;
     const struct kl_durable_read *x = &d->read;
@@ -316,7 +326,7 @@ static void on_page(struct kl_net__request *r) {
     }
 }
 
-/* Events are written by the thread that has read their page: a long one may have millions of lines. */
+/* Reads a page into r->out. Events are formatted by the same thread, because a long page may have millions of lines. */
 static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
     struct kl_net__request *r = d->r;
     d->rc = kl_durable_read(engine_of(r), &d->read, may_wait, &r->out, &r->exec.err);
@@ -328,7 +338,8 @@ static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
 
 static void read_in_pool(struct kl_net__request *r) { fill_page(r->stream->reader, true); }
 
-/* From where the last one has ended, in the same stream. */
+/* Reads the next page, starting where the previous one ended and from the same stream id. Moves to the query pool if
+ * the read is too costly for the event loop. */
 static void read_page(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     struct kl_durable_read *x = &d->read;
@@ -354,7 +365,7 @@ static void read_page(struct kl_net__stream_reader *d) {
     on_page(r);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a read ---- */
 
 /* Reads the mode, the offset and the cursor. EventSource reconnects to its original URL, so Last-Event-ID takes
  * precedence over the offset in the query string. */
@@ -384,7 +395,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     return KL_OK;
 }
 
-/* A live reader counts for as long as h2o has its request. */
+/* A live reader's entry in its user's reader count. It lasts as long as h2o's request. */
 struct counted {
     struct kl_engine *engine;
     size_t len;

@@ -1,7 +1,7 @@
-/* /v1/streams/<path>: a durable stream of the caller, who is a person or an agent. The path is looked up in that user's
- * scope and nowhere else, so no path names another user's stream.
+/* /v1/streams/<path>: a durable stream of the caller, who is a user or an agent. The path is resolved only within that
+ * user's scope, so it cannot name another user's stream.
  *
- * In a cluster routes.c has passed a write on to the leader, and has made a read wait until this server is fresh. */
+ * In a cluster, routes.c has already forwarded writes to the leader and made reads wait for the read barrier. */
 #include "net/oauth.h"
 #include "net/stream.h"
 
@@ -27,8 +27,9 @@ void kl_net__stream(struct kl_net__request *r) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
     }
-    r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens); /* before what it covers is read */
-    /* EventSource, and readers that are given a mere address, can send no header. */
+    /* read before authenticating, so that a concurrent revocation triggers another check */
+    r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens);
+    /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__only_reads(r) && !r->headers.authorization.len;
     (by_cookie ? kl_net__authenticate_link : kl_net__authenticate_either)(r, run_method);
 }

@@ -1,9 +1,9 @@
-/* Paths, headers and errors that reads and writes of durable streams share. */
+/* Paths, headers and errors that are shared by the reads and writes of durable streams. */
 #include "net/stream.h"
 
 #include <stdio.h>
 
-/* A '+' is itself here, unlike in a query string. */
+/* Percent-decodes a path. Unlike in a query string, '+' is not converted to a space. */
 static bool decode_path(struct kl_slice rest, struct kl_buf *out) {
     for (const char *plus; (plus = memchr(rest.ptr, '+', rest.len)) != NULL;) {
         if (!kl_percent_decode(kl_slice(rest.ptr, (size_t)(plus - rest.ptr)), out)) {
@@ -85,7 +85,7 @@ void kl_net__stream_fail(
         [KL_DURABLE_STALE_EPOCH] = {403, "stale_epoch"},
         [KL_DURABLE_SEQ_GAP] = {409, "sequence_gap"},
         [KL_DURABLE_TOO_LARGE] = {413, "too_large"},
-        [KL_DURABLE_QUOTA] = {413, "quota_exceeded"}, /* clients repeat a 429 for ever */
+        [KL_DURABLE_QUOTA] = {413, "quota_exceeded"}, /* not 429, which clients retry forever */
         [KL_DURABLE_NEEDS_ROW] = {409, "conflict"},
     };
     kl_net__stream_guard(r, false);

@@ -1,23 +1,24 @@
-/* PUT, POST and DELETE of a durable stream. The request is held from begin_write to answer_write, also when its client
- * has gone.
+/* PUT, POST and DELETE of a durable stream. The request is held from begin_write to respond_write, even if its client
+ * disconnects.
  *
- *   headers ─> [an agent's call begins] ─> [below into/: the UPDATE is described] ─> write ─> [call ends] ─> answer
- *                                                                                     │ ^
- *                           it would close a stream below into/: content ─> UPDATE ─> INSERT, with the close as rider
+ *   headers ─> [agent call begins] ─> [under into/: describe the UPDATE] ─> write ─> [agent call ends] ─> response
  *
- * An agent's log has a call for creating, closing and deleting. An append has none: the stream itself shows it, and two
- * more commits for every few words would triple its cost. */
+ * A write that would close a stream under into/ first reads the stream's content. It then runs an UPDATE of the target
+ * row, or an INSERT if the row is missing, and the stream is closed in the same commit.
+ *
+ * An agent's log records a call for creating, closing and deleting a stream, but not for an append. The stream itself
+ * shows the append, and two more commits for every few words would triple its cost. */
 #include "engine/request/stream_row.h"
 #include "net/stream.h"
 #include "net/page.h"
 
-#define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* the protocol's */
-#define CLOSE_ATTEMPTS 8                              /* while others append */
+#define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* defined by the protocol */
+#define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */
 
 struct kl_net__stream_write {
     struct kl_net__request *r;
     struct kl_durable_write x;
-    struct kl_agent_call call; /* session NULL: there is none */
+    struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the write is not logged */
     struct kl_durable_row row;
     struct kl_description description;
     struct kl_sink sink;
@@ -40,7 +41,7 @@ static enum kl_rc read_text(
     return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* An absent header leaves *ret as it is. */
+/* Parses a header as a decimal number up to `max`. Leaves *ret unchanged if the header is absent. */
 static enum kl_rc read_number(
     struct kl_net__request *r, const char *lower_name, uint64_t max, uint64_t *ret, struct kl_err *err) {
     const struct kl_slice text = kl_net__header(r, lower_name);
@@ -54,6 +55,7 @@ static enum kl_rc read_number(
                      lower_name, (unsigned long long)max);
 }
 
+/* Parses the Stream-TTL or Stream-Expires-At header of a new stream into `x`. */
 static enum kl_rc read_lifetime(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     const struct kl_slice at = kl_net__header(r, "stream-expires-at");
     uint64_t ttl_s = UINT64_MAX;
@@ -74,6 +76,7 @@ static enum kl_rc read_lifetime(struct kl_net__request *r, struct kl_durable_wri
     return KL_OK;
 }
 
+/* Parses the source, offset and sub-offset headers of a fork into `x`. */
 static enum kl_rc read_fork(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     const struct kl_slice source = kl_net__header(r, "stream-forked-from"),
                           base = kl_net__header(r, "stream-fork-offset");
@@ -90,6 +93,8 @@ static enum kl_rc read_fork(struct kl_net__request *r, struct kl_durable_write *
     return read_number(r, "stream-fork-sub-offset", UINT32_MAX, &x->sub_offset, err);
 }
 
+/* Parses the sequence and producer headers of an append, and checks that it either has a body with a content type or
+ * closes the stream. */
 static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     struct kl_durable_producer *p = &x->producer;
     p->epoch = p->seq = UINT64_MAX;
@@ -111,6 +116,7 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
                : KL_OK;
 }
 
+/* Reads the body and the headers of a write into `x`, according to x->kind. */
 static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     uint64_t most = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
     struct kl_slice type;
@@ -135,7 +141,7 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
     return read_fork(r, x, err);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 static void add_location(struct kl_net__request *r) {
     const struct kl_slice origin = kl_net__own_address(r);
@@ -155,6 +161,8 @@ static void answer_refusal(struct kl_net__request *r, const struct kl_durable_wr
     kl_net__stream_fail(r, x->rc, x->refusal, &x->err);
 }
 
+/* Releases the request and responds with the outcome of the write. Forwards the request instead if this node has lost
+ * its leadership. */
 static void answer_write(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
     const struct kl_durable_write *x = &w->x;
@@ -186,7 +194,7 @@ static void answer_write(struct kl_net__stream_write *w) {
     kl_net__respond(r, status, creates ? x->stream.content_type : NULL);
 }
 
-/* The write is answered as it went, even if its end could not be logged. */
+/* Responds with the outcome of the write, even if the end of the agent's call could not be logged. */
 static void on_call_ended(struct kl_agent_call *c) { answer_write(c->ctx); }
 
 static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
@@ -200,12 +208,13 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
     kl_engine_call_end(w->r->loop->engine, &w->call);
 }
 
-/* ---- the row of a stream below into/ ---- */
+/* ---- the target row of a stream under into/ ---- */
 
 static void submit_write(struct kl_net__stream_write *w) { kl_durable_write(w->r->loop->engine, &w->x, &w->r->arena); }
 
 static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) { (void)s, (void)rows, (void)text; }
 
+/* Prepares r->exec to run one statement as the caller and to discard its result. Returns &r->exec. */
 static struct kl_exec *prepare_exec(
     struct kl_net__stream_write *w, const struct kl_exec_part *part, void (*done)(struct kl_exec *x)) {
     struct kl_net__request *r = w->r;
@@ -234,6 +243,8 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
     kl_engine_exec(w->r->loop->engine, x);
 }
 
+/* Handles the result of writing the target row. Falls back to INSERT if the row is missing, and restarts the write
+ * after a concurrent change. */
 static void on_row_written(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
     bool inserted = x->parts == &w->row.insert;
@@ -244,7 +255,7 @@ static void on_row_written(struct kl_exec *x) {
     } else if (x->rc == KL_E_UNCHANGED && w->row.is_missing && !inserted) {
         write_row(w, &w->row.insert);
     } else if (x->rc == KL_E_UNCHANGED || (inserted && x->rc == KL_E_CONSTRAINT && w->attempts == 1)) {
-        submit_write(w); /* the stream has changed, or somebody may have inserted the row meanwhile */
+        submit_write(w); /* the stream has changed, or another client may have inserted the row in the meantime */
     } else {
         w->x.err = x->err;
         if (kl_rc_http_status(x->rc) < 500) {
@@ -263,7 +274,7 @@ static void on_content(struct kl_task *t) {
     }
 }
 
-/* In the query pool. */
+/* Loads the stream's content for the target row. Runs in the query pool. */
 static void read_content(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
     struct kl_net__stream_write *w = r->stream->write;
@@ -272,6 +283,8 @@ static void read_content(struct kl_task *t) {
     kl_loop_post(r->loop->loop, t);
 }
 
+/* Handles the result of a stream write. If closing the stream requires writing its target row, starts to load the
+ * content in the query pool. */
 static void on_written(struct kl_durable_write *x) {
     struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, x);
     struct kl_net__request *r = w->r;
@@ -299,11 +312,12 @@ static void on_described(struct kl_exec *x) {
     end_write(w, x->rc);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a write ---- */
 
-/* Binding the UPDATE finds out whether the caller may write there: better now than after a long answer. An agent is
- * asked at each append, since its text would reach the row with a close by its user. Other appends only need the
- * column, against which the writer checks them. */
+/* Checks the target row of a stream under into/, and then submits the write. Binding the UPDATE at creation detects a
+ * missing permission before the client has streamed a long response. An agent is also checked on each append, because
+ * its text would reach the row if its user closed the stream. Other appends only need the column, against which the
+ * writer thread checks them. */
 static void check_target(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
     bool creates = w->x.kind == KL_DURABLE_CREATE;
@@ -336,6 +350,7 @@ static void on_call_begun(struct kl_agent_call *c) {
     answer_write(w);
 }
 
+/* Holds the request and starts the write, first logging the call if an agent creates, closes or deletes a stream. */
 static void begin_write(struct kl_net__request *r) {
     static const char *const actions[] = {
         [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};

@@ -1,4 +1,4 @@
-/* What HTTP and WebSocket have in common about topics: a message, and where a group begins. */
+/* JSON for topics that HTTP and WebSocket share: the encoding of a message, and the start position of a consumer. */
 #include "net/internal.h"
 
 enum kl_rc kl_net__put_topic_message(

@@ -1,14 +1,15 @@
 /* POST /v1/api/topics/consume, ack, nack, renew and publish.
  *
- * The engine does the work and comes back on this loop; the request is held meanwhile. Messages are written by a thread
- * of the query pool, straight into the request's buffer. */
+ * The engine does the work and completes on this event loop; the request is held in the meantime. A query pool thread
+ * writes the messages directly into the response buffer. */
 #include "net/internal.h"
 
 #define BODY_MAX ((size_t)2 << 20)
 #define DEFAULT_LIMIT 100
 #define DEFAULT_WAIT_S 2
 
-/* {"error": .., "code": ..} with codes of their own. */
+/* Responds with an error in the format of the topic endpoints, {"error": .., "code": ..}, which has its own error
+ * codes. */
 static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
     static const struct {
         enum kl_rc rc;
@@ -38,7 +39,7 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
     kl_net__respond_json(r, status);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_net__request *r = ctx;
@@ -67,6 +68,7 @@ static void respond_renewed(struct kl_net__request *r, const struct kl_topic_req
     kl_net__respond_json(r, 200);
 }
 
+/* Sends the response of a successful topic request. */
 static void respond(struct kl_net__request *r, const struct kl_topic_request *x) {
     switch (x->what) {
     case KL_TOPIC_DO_CONSUME:
@@ -74,7 +76,7 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
             &r->out, &(struct kl_msg_consume_response){.next_offset = (int64_t)x->ret_offset,
                          .partition_id = x->ret_partition,
                          .has_more = x->count == x->limit});
-        if (r->handed.n > 0) { /* else there is nothing to lose */
+        if (r->handed.n > 0) { /* delivery needs to be watched only if the response leases messages */
             kl_net__respond_watched(r, give_back);
             return;
         }
@@ -97,6 +99,7 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
     kl_net__respond_json(r, 200);
 }
 
+/* Completes a topic request. If the client has disconnected, its messages are returned to the group. */
 static void on_done(struct kl_topic_request *x) {
     struct kl_net__request *r = x->ctx;
     if (r->req == NULL && x->rc == KL_OK && r->handed.n > 0) {
@@ -108,7 +111,8 @@ static void on_done(struct kl_topic_request *x) {
     }
     if (x->rc == KL_OK) {
         respond(r, x);
-    } else if (x->rc == KL_E_CANCELLED && !r->stopped) { /* a worker that was ended while it waited: no failure */
+    } else if (x->rc == KL_E_CANCELLED && !r->stopped) {
+        /* a consumer that disconnects while it waits is not counted as an error */
         kl_buf_clear(&r->out);
         kl_net__respond_json(r, 200);
     } else {
@@ -118,13 +122,15 @@ static void on_done(struct kl_topic_request *x) {
 
 /* ---- requests ---- */
 
-/* Older clients ask for 30 seconds whatever their user has said, and look at the clock only between two requests: they
- * get the time of those who say nothing. */
+/* Returns how long a consume request waits for messages. Older clients always request 30 seconds regardless of their
+ * configuration, and check their own deadline only between requests. A value above the maximum therefore gets the
+ * default. */
 static int64_t wait_ms(const struct kl_msg_consume_request *m) {
     bool chosen = m->timeout_seconds.given && m->timeout_seconds.value <= KL_CONSUME_WAIT_MS / 1000;
     return (chosen ? m->timeout_seconds.value : m->group_id.len > 0 ? DEFAULT_WAIT_S : 0) * 1000;
 }
 
+/* Parses and validates a consume request into `x`, and writes the start of the response. */
 static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err) {
     struct kl_msg_consume_request m;
     KL_TRY(kl_net__read_json(r, BODY_MAX, kl_msg_shape_consume_request(), &m, err));
@@ -134,7 +140,7 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     x->partition = m.partition_id.given ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : -1;
     x->limit = m.limit.given ? (size_t)m.limit.value : DEFAULT_LIMIT;
     x->wait_ms = wait_ms(&m);
-    bool whose = x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty name is a mistake */
+    bool whose = x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty group name is an error */
     if (!whose || x->limit == 0 || x->limit > KL_CONSUME_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             !whose ? "Invalid JSON payload: give \"group_id\", or \"partition_id\" to look without a group"
@@ -176,6 +182,7 @@ static enum kl_rc read_nack(struct kl_net__request *r, struct kl_topic_request *
     return m.offset.given ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"offset\" is missing");
 }
 
+/* Parses a renew request into `x`, including the list of messages whose leases are to be extended. */
 static enum kl_rc read_renew(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err) {
     struct kl_msg_topic_renew_request m;
     KL_TRY(kl_net__read_json(r, BODY_MAX, kl_msg_shape_topic_renew_request(), &m, err));
@@ -203,6 +210,7 @@ static enum kl_rc read_publish(struct kl_net__request *r, struct kl_topic_reques
     return KL_OK;
 }
 
+/* Parses the body of an authenticated request with `read`, and submits the topic request to the engine. */
 static void start(struct kl_net__request *r, enum kl_topic_what what,
     enum kl_rc (*read)(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err)) {
     struct kl_err err = {0};

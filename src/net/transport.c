@@ -1,16 +1,17 @@
-/* Connections that left HTTP behind: bytes in, bytes out, whatever protocol they speak.
+/* Byte transport for connections that no longer use HTTP, independent of their protocol.
  *
- * h2o and libuv keep 600 bytes for a socket and an input buffer of 8 KiB. A connection may be idle for days, so its
- * descriptor is taken from them: an epoll instance of the loop watches it, and libuv watches that instance like one
- * more socket. Each connection costs a struct kl_net__transport; all of a loop are read into one buffer.
+ * h2o and libuv need 600 bytes and an 8 KiB input buffer per socket. A connection may be idle for days, so the
+ * transport takes over its descriptor. An epoll instance of the loop watches the descriptor, and libuv watches that
+ * instance like any other socket. Each connection then costs one struct kl_net__transport, and all connections of a
+ * loop share one read buffer.
  *
  *     h2o --open--> direct: recv, sendmsg
  *             \---> relay: h2o_socket_read, h2o_socket_write
  *
- * A relay is for connections that cannot be taken over: with TLS, or when no second descriptor is left. It copies what
- * it writes.
+ * A relay serves a connection that cannot be taken over, because it uses TLS or because no second descriptor is
+ * available. It copies the bytes that it writes.
  *
- * A callback may close any transport: events that were fetched for it and not handled are dropped. */
+ * A callback may close any transport. Events that were fetched for that transport but not yet handled are dropped. */
 #include "net/internal.h"
 
 #include <errno.h>
@@ -23,25 +24,25 @@
 #include <unistd.h>
 
 #define EVENTS_MAX 64
-#define INPUT_BYTES (16u << 10) /* of one connection, before the others have their turn */
-#define GONE_S 120              /* a peer that does not even acknowledge is taken for gone */
+#define INPUT_BYTES (16u << 10) /* maximum read from one connection before the others are served */
+#define GONE_S 120              /* a peer that sends no TCP acknowledgment for this long is considered dead */
 
 struct kl_net__transports {
     uv_poll_t poll;
     int epoll;
-    struct epoll_event *at, *end; /* fetched, from the one that is handled on */
+    struct epoll_event *at, *end; /* fetched events that remain, starting with the one being handled */
     char input[INPUT_BYTES];
 };
 
 struct kl_net__relay {
     h2o_socket_t *sock;
-    char *writing; /* until h2o has written it */
+    char *writing; /* copy of the output, kept until h2o has written it */
 };
 
 /* ---- direct ---- */
 
-/* A client without TCP_NODELAY keeps its next bytes back until the last are acknowledged, which the kernel puts off for
- * 40 ms. */
+/* Sends a TCP acknowledgment immediately. The kernel would delay it by 40 ms, and a client without TCP_NODELAY holds
+ * back its next bytes until it arrives. */
 static void acknowledge(int fd) {
     int on = 1;
     setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &on, sizeof on);
@@ -49,7 +50,8 @@ static void acknowledge(int fd) {
 
 static void read_some(struct kl_net__transport *w) {
     struct kl_net__transports *all = w->loop->transports;
-    ssize_t n = w->paused ? 0 : recv(w->fd, all->input, sizeof all->input, 0); /* paused: it has hung up */
+    /* while reading is paused, an event means that the peer has disconnected */
+    ssize_t n = w->paused ? 0 : recv(w->fd, all->input, sizeof all->input, 0);
     if (n > 0) {
         if (!w->ops->answers) {
             acknowledge(w->fd);
@@ -60,6 +62,7 @@ static void read_some(struct kl_net__transport *w) {
     }
 }
 
+/* Fetches a batch of events from the loop's epoll instance and calls the transports' callbacks. */
 static void on_events(uv_poll_t *poll, int status, int events) {
     struct kl_net__transports *all = poll->data;
     struct epoll_event batch[EVENTS_MAX];
@@ -94,7 +97,7 @@ static bool share(struct kl_net__transport *w, h2o_socket_t *sock) {
         close(w->fd);
         return false;
     }
-    /* still one connection, though h2o has one less */
+    /* The connection remains open, so compensate for the decrement when h2o closes its socket. */
     atomic_fetch_add_explicit(&w->loop->net->connections, 1, memory_order_relaxed);
     return true;
 }
@@ -127,6 +130,8 @@ static void on_relay_written(h2o_socket_t *sock, const char *err) {
     }
 }
 
+/* Copies the output and starts writing it through h2o. Returns the number of bytes, 0 if a write is already in
+ * progress, or -1 if memory runs out. */
 static ssize_t relay(struct kl_net__relay *r, const struct iovec *iov, size_t n) {
     size_t bytes = 0;
     if (r->writing) {
@@ -135,7 +140,7 @@ static ssize_t relay(struct kl_net__relay *r, const struct iovec *iov, size_t n)
     for (size_t i = 0; i < n; i++) {
         bytes += iov[i].iov_len;
     }
-    r->writing = malloc(bytes); /* sized by rows: may be refused */
+    r->writing = malloc(bytes); /* the size depends on user data, so the allocation may fail */
     if (!r->writing) {
         return -1;
     }
@@ -149,10 +154,10 @@ static ssize_t relay(struct kl_net__relay *r, const struct iovec *iov, size_t n)
     return (ssize_t)bytes;
 }
 
-/* ---- both ---- */
+/* ---- direct and relayed transports ---- */
 
-/* The kernel asks a silent peer whether it is there, and gives up on one that takes nothing. It also keeps routers on
- * the way from forgetting the connection. */
+/* Enables TCP keepalive and a user timeout, so that the kernel probes a silent peer and drops one that acknowledges
+ * nothing. The probes also keep routers from expiring the connection. */
 static void watch_peer(int fd) {
     int on = 1, idle = GONE_S / 2, every = GONE_S / 12, count = 6;
     unsigned gone_ms = GONE_S * 1000;
@@ -220,7 +225,7 @@ void kl_net__transport_close(struct kl_net__transport *w) {
         }
     }
     if (w->relay) {
-        h2o_socket_close(w->relay->sock); /* what it was writing is not read any more */
+        h2o_socket_close(w->relay->sock); /* after this, h2o no longer reads the buffer that it was writing */
         free(w->relay->writing);
         free(w->relay);
     } else {
@@ -229,7 +234,7 @@ void kl_net__transport_close(struct kl_net__transport *w) {
     }
 }
 
-/* ---- a loop's ---- */
+/* ---- per-loop state ---- */
 
 enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err) {
     struct kl_net__transports *all = kl_xmalloc(sizeof *all);

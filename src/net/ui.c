@@ -1,7 +1,9 @@
-/* GET /ui/...: the Admin UI. Its files are in the binary, or read from server.ui_path when the server starts; either
- * way they lie in memory, compressed, and are sent as they lie there. They hold nothing secret: no session is needed.
+/* GET /ui/...: the Admin UI. Its files are embedded in the binary, or loaded from server.ui_path at startup. In both
+ * cases they are kept compressed in memory and sent in that form. They contain no secrets, so no authentication is
+ * needed.
  *
- * Pages stand behind `#`, and all addresses are relative, so that it works below any path of a proxy. */
+ * Pages are addressed by the URL fragment and all URLs are relative, so the UI works under any path prefix of a
+ * proxy. */
 #include "net/internal.h"
 
 #include <zlib.h>
@@ -12,7 +14,7 @@ static const char policy[] =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
     "base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-/* Where other consoles of this address had their pages. */
+/* Page paths of earlier consoles at this URL, and the pages to which they redirect. */
 static const struct {
     const char *path, *page;
 } moved[] = {
@@ -53,7 +55,7 @@ static const struct kl_net__ui_file *find_file(const struct kl_net__ui *ui, stru
     return NULL;
 }
 
-/* "gzip", and not "gzip;q=0", which may also be written "gzip; q=0.000". */
+/* Returns true if Accept-Encoding lists gzip with a nonzero quality. "gzip;q=0" and "gzip; q=0.000" both decline it. */
 static bool takes_gzip(const struct kl_net__request *r) {
     struct kl_slice accept = kl_net__header(r, "accept-encoding");
     const char *at = accept.len ? memmem(accept.ptr, accept.len, "gzip", 4) : NULL;
@@ -83,10 +85,13 @@ static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out)
     return ok;
 }
 
+/* Sends a UI file with its caching headers, compressed if the client accepts gzip, or status 304 if the client's copy
+ * is current. */
 static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *file) {
     static h2o_generator_t generator = {NULL, NULL};
     struct kl_slice known = kl_net__header(r, "if-none-match");
-    bool lasts = kl_slice_starts_with(kl_slice_str(file->path), KL_S("assets/")); /* its name has a hash of its bytes */
+    /* asset names contain a hash of their content */
+    bool lasts = kl_slice_starts_with(kl_slice_str(file->path), KL_S("assets/"));
     kl_net__add_header(r, "etag", kl_slice_str(file->tag));
     kl_net__add_header(r, "vary", KL_S("Accept-Encoding"));
     kl_net__add_header(r, "cache-control", lasts ? KL_S("public, max-age=31536000, immutable") : KL_S("no-cache"));
@@ -108,7 +113,7 @@ static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *f
     h2o_send(r->req, &body, kl_net__wants_body(r), H2O_SEND_STATE_FINAL);
 }
 
-/* False when nothing ever was there. */
+/* Redirects the path of an earlier console to the current page. Returns false if the path is not one of those. */
 static bool redirect_moved(struct kl_net__request *r, struct kl_slice path) {
     char to[256] = "./";
     size_t depth = 0;

@@ -1,5 +1,5 @@
-/* The files of the Admin UI: those that the build has set into the binary (scripts/ui.sh), or those of a folder. Either
- * way each is compressed once, and constant while the server runs. */
+/* The files of the Admin UI: either those that the build embeds in the binary (scripts/ui.sh), or those of a directory.
+ * Each file is compressed once and is constant while the server runs. */
 #include "net/internal.h"
 
 #include <dirent.h>
@@ -50,6 +50,8 @@ static enum kl_rc read_whole(const char *path, size_t size, struct kl_buf *out, 
     return out->len == size ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s", path);
 }
 
+/* Reads and compresses the file `name` under `root`, and appends it to the UI's files with its content type and
+ * ETag. */
 static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *name, size_t size, struct kl_err *err) {
     struct kl_buf bytes = {0}, gzip = {0}, path = {0}, tag = {0};
     kl_buf_printf(&path, "%s/%s", root, name);
@@ -76,7 +78,8 @@ static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *
     return rc;
 }
 
-/* `below` is empty, or ends with '/'. Names with a leading '.' are left out. */
+/* Recursively adds the files of the subdirectory `subdir`, which is empty or ends with '/'. Names that start with '.'
+ * are skipped. */
 static enum kl_rc read_folder(
     struct kl_net__ui *ui, const char *root, const char *below, int depth, struct kl_err *err) {
     struct kl_buf path = {0};

@@ -1,13 +1,13 @@
-/* A multipart request: its texts, and its files on their way to the storage of their table.
+/* Multipart SQL requests: parses their text parts, and moves their files into the storage of their table.
  *
- *   loop  who asks
- *   pool  take a piece of the body apart, stage files     (loop: read the next piece, pool: the same with it ..)
+ *   loop  authenticate
+ *   pool  parse a piece of the body and stage its files   (repeated; the loop reads each piece)
  *   pool  store the files
- *   loop  run the statement, with references in place of files
- *   pool  remove what no row names
- *   loop  answer
+ *   loop  run the statement, with references in place of the files
+ *   pool  remove the files that no row references
+ *   loop  respond
  *
- * The request is held all the way, so that its memory stays when the client leaves. */
+ * The request is held throughout, so its memory stays valid if the client disconnects. */
 #include "net/internal.h"
 
 #include <stdlib.h>
@@ -18,28 +18,28 @@
 struct kl_net__upload {
     struct kl_turn turn;
     struct kl_net__request *r;
-    struct kl_buf piece; /* of the body */
-    bool last;           /* it is the last */
+    struct kl_buf piece; /* current piece of the body */
+    bool last;           /* `piece` is the last piece of the body */
     struct kl_multipart parser;
-    /* the part under way */
+    /* State of the part that is being parsed. */
     struct kl_slice name;
-    struct kl_staged *file; /* NULL: it is a text */
-    struct kl_slice *place; /* of its text, below; NULL: nobody reads it */
+    struct kl_staged *file; /* file being staged; NULL if the current part is a text field */
+    struct kl_slice *place; /* field below that receives the current text part; NULL if the part is ignored */
     struct kl_buf text;
     size_t n_parts;
-    struct kl_charge staged; /* for bytes of files on the disk */
-    /* what there was */
+    struct kl_charge staged; /* accounts for the staged files' bytes on disk */
+    /* The parts that have been received. */
     struct kl_slice sql, params, namespace_id;
     struct kl_file_part *files;
     size_t n_files;
     struct kl_msg_sql_request request;
     struct kl_upload stored;
-    struct kl_buf asked; /* of a request that happens once: its text, and digests of its files */
+    struct kl_buf asked; /* content that identifies an idempotent request: its SQL and the digests of its files */
 };
 
 static struct kl_engine *engine_of(const struct kl_net__upload *u) { return u->r->loop->net->o.engine; }
 
-/* ---- parts, in the pool ---- */
+/* ---- parsing parts, in the pool ---- */
 
 static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart_head *h, struct kl_err *err) {
     const struct kl_file_rules *rules = kl_engine_file_rules(engine_of(u));
@@ -57,6 +57,7 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
     return kl_staged_new(rules, h->filename.len ? h->filename : key, h->type, &u->file, err);
 }
 
+/* Selects the field that receives a text part. Fails if a known part is repeated or if there are too many parts. */
 static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
     u->place = kl_slice_eq_str(u->name, "sql")            ? &u->sql
                : kl_slice_eq_str(u->name, "params")       ? &u->params
@@ -82,7 +83,8 @@ static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struc
     return h->file ? begin_file(u, h, err) : begin_text(u, err);
 }
 
-/* Uploads need not end: what comes counts at once. */
+/* Charges received bytes to the user's staging budget and checks the disk space. Bytes count as they arrive, because an
+ * upload may never end. */
 static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_err *err) {
     if (!kl_charge_add(&u->staged, bytes)) {
         return kl_fail(err, KL_E_FILE_QUOTA,
@@ -93,6 +95,7 @@ static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_e
     return kl_store_check_files(u->r->loop->net->o.store, err);
 }
 
+/* Appends bytes of the current part to its staged file or to its text. Implements kl_multipart_ops.data. */
 static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     if (u->file) {
@@ -119,6 +122,7 @@ static enum kl_rc end_file(struct kl_net__upload *u, struct kl_err *err) {
     return kl_staged_end(file, err);
 }
 
+/* Completes the current part by finishing its staged file, or by validating and saving its text. */
 static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     if (u->file) {
@@ -138,9 +142,10 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- the whole, in the pool ---- */
+/* ---- the complete request, in the pool ---- */
 
-/* The same files make the same request, whatever their references are called this time. */
+/* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
+ * references differ on each attempt. */
 static void note_asked(struct kl_net__upload *u) {
     struct kl_exec *x = &u->r->exec;
     kl_buf_slice(&u->asked, u->request.sql);
@@ -191,13 +196,14 @@ static void to_loop(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
     kl_loop_post(u->r->loop->loop, &u->turn.task);
 }
 
-/* Users take turns, however many files each of them sends. */
+/* Runs `run` in the query pool. The pool schedules fairly between users, regardless of how many files each one
+ * sends. */
 static void to_pool(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
     u->turn = (struct kl_turn){.task.run = run};
     kl_engine_pool_post_for(engine_of(u), &u->turn, u->r->session.user);
 }
 
-/* ---- the end ---- */
+/* ---- cleanup ---- */
 
 static void on_tidied(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
@@ -271,6 +277,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     end_upload(u);
 }
 
+/* Initializes the buffers, the staging charge and the multipart parser. `body` becomes the first piece. */
 static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct kl_err *err) {
     static const struct kl_multipart_ops ops = {begin_part, add_bytes, end_part};
     struct kl_slice type = kl_arena_dup(&u->r->arena, u->r->headers.content_type);
@@ -282,7 +289,7 @@ static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct k
         u->piece = u->r->whole;
         u->r->whole = (struct kl_buf){.limit = u->piece.limit, .charge = u->piece.charge};
     } else {
-        kl_buf_slice(&u->piece, body); /* h2o's may go with the client */
+        kl_buf_slice(&u->piece, body); /* copied, because h2o frees its buffer if the client disconnects */
     }
     kl_charge_begin(&u->staged, u->r->loop->net->staging, u->r->session.user);
     return u->piece.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")

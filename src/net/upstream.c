@@ -1,10 +1,11 @@
-/* Requests to other servers of the cluster: one at a time on a connection, which is then kept for the next one.
+/* HTTP client for requests to other nodes of the cluster. A connection carries one request at a time and is then kept
+ * for reuse.
  *
- *     looking up its name -> connecting -> at work <-> idle
+ *     resolving the host -> connecting -> busy <-> idle
  *
- * Few connections are made at a time: of many requests that come at once, most wait for one that is free again. A
- * connection that says anything while it is idle, or ends, is forgotten. Everything happens on the loop that began the
- * call. */
+ * Only a few connections are established at a time, so most requests of a burst wait for a connection to become idle.
+ * An idle connection that receives data or is closed by the peer is discarded. Everything runs on the event loop that
+ * started the call. */
 #include "net/internal.h"
 
 #include <netdb.h>
@@ -12,18 +13,18 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-#define IDLE_MS 10000 /* less than any server keeps one open */
+#define IDLE_MS 10000 /* shorter than the keepalive timeout of any server */
 #define CONNECT_MS 3000
 #define CONNECTING_MAX 16
-#define SILENT_MS 10000 /* a machine that acknowledges nothing is gone */
+#define SILENT_MS 10000 /* a peer that sends no TCP acknowledgment for this long is considered dead */
 
 struct kl_net__upstream {
-    struct kl_net__link link; /* loop->upstreams while idle */
+    struct kl_net__link link; /* entry in loop->upstreams while idle */
     struct kl_net__loop *loop;
-    struct kl_net__call *call; /* NULL: idle, or nobody waits any more */
+    struct kl_net__call *call; /* current call; NULL if the connection is idle or the call was canceled */
     h2o_socket_t *sock;
     struct kl_url url;
-    uv_getaddrinfo_t lookup; /* which cannot be stopped: the loop waits for it */
+    uv_getaddrinfo_t lookup; /* DNS lookup; it cannot be canceled, so a stopping loop waits for it */
     bool looking_up, connecting;
     struct addrinfo *addresses, *next;
     struct kl_delayed late;
@@ -53,7 +54,7 @@ static void destroy(struct kl_net__upstream *u) {
 
 static void give_connections(struct kl_net__loop *l);
 
-/* A server that cannot be reached is not tried for each request that waits for it. */
+/* Fails all queued calls to `url`, so that an unreachable node is not tried once for each of them. */
 static void fail_waiting(struct kl_net__loop *l, const struct kl_url *url, enum kl_rc rc, const struct kl_err *err) {
     for (struct kl_net__link *at = l->calls.next, *next; at != &l->calls; at = next) {
         struct kl_net__call *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__call, link, at);
@@ -79,10 +80,11 @@ static void fail(struct kl_net__upstream *u, enum kl_rc rc, const struct kl_err 
     give_connections(l);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 static void on_idle_late(struct kl_task *t) { destroy(H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t)); }
 
+/* Passes the complete response to the call, and then keeps the connection for reuse or closes it. */
 static void finish(struct kl_net__upstream *u) {
     struct kl_net__call *c = u->call;
     bool keep = u->http.keep_alive && c->body_sent && !h2o_socket_is_writing(u->sock) && u->sock->input->size == 0;
@@ -101,6 +103,7 @@ static void finish(struct kl_net__upstream *u) {
     give_connections(l);
 }
 
+/* Feeds received bytes to the response parser. Discards the connection if it has no call. */
 static void on_read(h2o_socket_t *sock, const char *problem) {
     struct kl_net__upstream *u = sock->data;
     struct kl_err err = {0};
@@ -121,7 +124,8 @@ static void on_read(h2o_socket_t *sock, const char *problem) {
 
 /* ---- the request ---- */
 
-/* A failure to write shows at the next read, behind an answer that may have come before. */
+/* Requests more of the body after a write. A write error is ignored here: the next read reports it, after any response
+ * that has already arrived. */
 static void on_written(h2o_socket_t *sock, const char *problem) {
     struct kl_net__upstream *u = sock->data;
     if (!problem && u->call && !u->call->body_sent) {
@@ -258,10 +262,11 @@ static void open_connection(struct kl_net__call *c) {
 
 /* ---- calls ---- */
 
-/* False: it has to wait. */
+/* Starts the call on an idle or a new connection. Returns false if the call has to wait. */
 static bool give_connection(struct kl_net__call *c) {
     struct kl_net__loop *l = c->loop;
-    for (struct kl_net__link *at = l->upstreams.prev; at != &l->upstreams; at = at->prev) { /* the last one used */
+    for (struct kl_net__link *at = l->upstreams.prev; at != &l->upstreams; at = at->prev) {
+        /* most recently used first */
         struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, link, at);
         if (strcmp(u->url.authority, c->url.authority) == 0) {
             kl_net__list_del(&u->link);

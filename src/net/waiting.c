@@ -1,9 +1,11 @@
-/* Requests that take time: the engine works on them, or a large answer is on its way.
+/* Monitoring of long-running requests: those that an asynchronous operation holds, and those whose large response is
+ * being sent.
  *
- * h2o does not read from a connection while its request is answered, and so does not see a client hang up. One timer of
- * the loop looks at the sockets. It cancels a request whose client has gone, and cuts off a client that has
- * acknowledged nothing of a large answer for performance.write_timeout seconds. Answers that fit into the system's
- * buffers are not watched. It also ends requests that wait for their client if the memory budget evicts them. */
+ * h2o does not read from a connection while it handles a request, so it does not notice a disconnect. One timer per
+ * loop therefore polls the sockets. It cancels requests whose client has disconnected, and disconnects clients that
+ * have acknowledged none of a large response for performance.write_timeout seconds. Responses that fit into the
+ * kernel's buffers are not watched. The timer also ends requests that wait for their client if the memory budget evicts
+ * them. */
 #include "net/internal.h"
 
 #include <poll.h>
@@ -11,10 +13,10 @@
 
 #define WATCH_MS 250
 #define WATCH_BATCH 64
-#define STOP_PATIENCE_NS 10000000000LL /* then what still runs is cancelled */
+#define STOP_PATIENCE_NS 10000000000LL /* requests that still run this long after the shutdown began are canceled */
 #define LARGE_BYTES ((size_t)64 << 10)
 
-/* ---- clients that have gone ---- */
+/* ---- disconnected clients ---- */
 
 static void cancel_abandoned(struct kl_net__request **batch, struct pollfd *fds, nfds_t n) {
     if (poll(fds, n, 0) <= 0) {
@@ -37,6 +39,8 @@ bool kl_net__is_abandoned(const struct kl_net__request *r) {
     return poll(&fd, 1, 0) > 0 && (fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
 }
 
+/* Checks all held requests: runs their on_watch callbacks, and cancels those that are abandoned, evicted or blocking
+ * the shutdown. */
 static void watch_held(struct kl_net__loop *l, int64_t now) {
     struct kl_net__request *batch[WATCH_BATCH];
     struct pollfd fds[WATCH_BATCH];
@@ -47,8 +51,8 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
         if (r->on_watch) {
             r->on_watch(r, now);
         }
-        if (out_of_time ||
-            (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) { /* which may wait for long */
+        if (out_of_time || (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) {
+            /* these may wait for a long time, so cancel them at once */
             r->stopped = true;
             kl_net__cancel(r);
         } else if (r->req && kl_net__conn_of(r)->body.reader == r && r->body_out == &r->whole &&
@@ -66,9 +70,9 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
     cancel_abandoned(batch, fds, n);
 }
 
-/* ---- clients that take nothing ---- */
+/* ---- stalled clients ---- */
 
-/* The connection breaks with its next write, and h2o lets go of the request as for any other. */
+/* Resets the connection. Its next write fails, and h2o then releases the request as usual. */
 static void cut_off(struct kl_net__request *r) {
     int fd = fd_of(r);
     const struct linger at_once = {.l_onoff = 1};
@@ -78,6 +82,8 @@ static void cut_off(struct kl_net__request *r) {
     kl_net__list_del(&r->sending);
 }
 
+/* Disconnects the clients that have made no progress on a large response within the write timeout, or whose memory the
+ * budget evicts. */
 static void cut_stalled(struct kl_net__loop *l, int64_t now) {
     int64_t patience_ns = l->net->o.write_timeout_s * 1000000000LL;
     for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {
@@ -125,7 +131,7 @@ void kl_net__sending(struct kl_net__request *r, size_t bytes) {
     }
 }
 
-/* ---- while the engine has it ---- */
+/* ---- holding and releasing ---- */
 
 void kl_net__drained(struct kl_net__loop *l) {
     struct kl_net *n = l->net;

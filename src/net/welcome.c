@@ -1,10 +1,10 @@
-/* GET /: the address that the server prints when it starts. A browser gets a page that says what runs here and how to
- * go on (welcome.html), any other client the same as JSON. */
+/* GET /: the URL that the server prints at startup. A browser gets a page that describes the server and how to connect
+ * (welcome.html). Other clients get similar information as JSON. */
 #include "net/page.h"
 
 KL_NET__BUILT_IN(kl_net__welcome_page, KL_WELCOME_PAGE);
 
-/* What a shell puts in place of root's token. */
+/* Writes a shell expression that expands to the local root token, or "$TOKEN" if the token file's path is unknown. */
 static void put_root_token(struct kl_net__request *r, struct kl_buf *out) {
     kl_buf_puts(out, "$(cat '");
     if (kl_root_token_path(r->loop->net->port, out, false, NULL) == KL_OK) {
@@ -15,6 +15,7 @@ static void put_root_token(struct kl_net__request *r, struct kl_buf *out) {
     }
 }
 
+/* Renders the welcome page, with connection instructions for a local or a remote client. */
 static void respond_page(struct kl_net__request *r) {
     struct kl_buf token = {0};
     if (r->local) {

@@ -1,5 +1,6 @@
-/* Bodies that are wanted as a whole, and are not short: taken once it is known who sends them, as memory of theirs.
- * They are unpacked, and read, in the query pool: 10 KB may hold 10 MB, and others wait for the loop. */
+/* Long bodies that an endpoint needs in full. They are read only after authentication, and are charged to the user's
+ * memory budget. They are decompressed and parsed in the query pool, because 10 KB may expand to 10 MB and would block
+ * the event loop. */
 #include "net/internal.h"
 
 /* ---- work on long bodies ---- */
@@ -27,7 +28,7 @@ void kl_net__in_pool(
     kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
 }
 
-/* ---- packed ones ---- */
+/* ---- compressed bodies ---- */
 
 static void unpack(struct kl_net__request *r) {
     struct kl_buf plain = {.limit = r->whole.limit, .charge = r->whole.charge};
@@ -47,7 +48,8 @@ static void on_unpacked(struct kl_net__request *r) {
     }
 }
 
-/* The body is there. */
+/* Continues once the body is available: decompresses it in the query pool if necessary, and then calls
+ * r->authenticated. */
 static void begin(struct kl_net__request *r) {
     if (!kl_net__is_packed(r)) {
         r->authenticated(r);
@@ -55,16 +57,19 @@ static void begin(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     if (!r->whole.data) {
-        kl_buf_slice(&r->whole, kl_net__slice(r->req->entity)); /* h2o's may go with the client */
+        /* copied, because h2o frees its buffer if the client disconnects */
+        kl_buf_slice(&r->whole, kl_net__slice(r->req->entity));
     }
     kl_net__in_pool(r, unpack, on_unpacked);
 }
 
-/* ---- taking them ---- */
+/* ---- reading the body ---- */
 
+/* Responds with the error that ended the reading of the body: a revoked agent token, the size limit (413), or `rc`. */
 static void refuse_body(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_err err = {0};
-    if (r->session.agent && r->exec.err.rc != KL_OK) { /* its token has ended meanwhile: authenticate.c */
+    if (r->session.agent && r->exec.err.rc != KL_OK) {
+        /* the agent's token was revoked during the read (see authenticate.c) */
         kl_net__respond_failure(r, r->exec.err.rc, &r->exec.err);
     } else if (r->whole.failed && r->charge.refused == 0) {
         kl_msg_put_error_response(
@@ -86,7 +91,7 @@ static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
             refuse_body(r, rc);
             return;
         }
-        r->whole.data[r->whole.len] = '\0'; /* for those who read it as a text */
+        r->whole.data[r->whole.len] = '\0'; /* terminated for callers that parse the body as a string */
         begin(r);
     }
 }

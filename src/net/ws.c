@@ -1,28 +1,29 @@
-/* A WebSocket connection: upgrade, reading, closing. What it sends is in ws_send.c, what its messages
- * mean in ws_messages.c, when it is looked at in ws_timer.c.
+/* WebSocket connections: upgrade, input and closing. Output is in ws_send.c, message handling in ws_messages.c, and
+ * periodic checks in ws_timer.c.
  *
- *     OPEN --close frame queued--> CLOSING --sent, peer's is here--> ENDED --peer hung up--> destroyed
+ *     OPEN --close frame queued--> CLOSING --sent, peer's close received--> ENDED --peer disconnects--> destroyed
  *
- * CLOSING and ENDED last some seconds, then the connection is cut; it goes at once when the peer is gone.
+ * A connection that stays in CLOSING or ENDED for several seconds is dropped. It is destroyed immediately if the peer
+ * disconnects.
  *
- * While nothing happens a connection is struct kl_net__ws and its login, less than 200 bytes together:
- * a parser exists while a message has begun, an output while something waits to be sent.
+ * An idle connection consists of struct kl_net__ws and its login, less than 200 bytes in total. A parser exists only
+ * while a message is incomplete, and an output buffer only while data is waiting to be sent.
  *
- * Everything runs in a callback of the loop, which ends with kl_net__ws_settle(): that sends what was
- * queued and destroys what is dead. Everything else sets `closing` or `dead` and returns. */
+ * All code runs in an event loop callback that ends with kl_net__ws_finish_event(), which sends the queued output and
+ * destroys a dead connection. Other functions only set `closing` or `dead` and return. */
 #include "net/internal.h"
 
 #include <stdlib.h>
 
 _Static_assert(sizeof(struct kl_net__ws) <= 128, "there are many, and most of them are idle");
 
-#define ANONYMOUS_BYTES ((size_t)16 << 10) /* of a message */
+#define ANONYMOUS_BYTES ((size_t)16 << 10) /* maximum message size before authentication */
 
-struct upgrade { /* from the handshake's request until its answer is sent */
+struct upgrade { /* state kept from the handshake request until its response has been sent */
     struct kl_net__loop *loop;
     struct kl_ip ip;
     bool local, gzip, no_gzip, relayed;
-    bool authenticate; /* credentials came with the request */
+    bool authenticate; /* the handshake request included credentials */
     size_t token_len;
     char token[];
 };
@@ -31,13 +32,13 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->net->started_ns) / 1000000000LL);
 }
 
-/* ---- end ---- */
+/* ---- closing ---- */
 
-/* A message that has begun, as memory of whoever sends it. */
+/* A partly received message, whose memory is charged to the user who sends it. */
 struct begun {
     struct kl_ws_parser parser;
     struct kl_charge charge;
-    char user[KL_USER_ID_MAX]; /* the charge borrows it */
+    char user[KL_USER_ID_MAX]; /* copy of the user id, which the charge borrows */
 };
 
 static void drop_parser(struct kl_net__ws *ws) {
@@ -78,7 +79,7 @@ void kl_net__ws_settle(struct kl_net__ws *ws) {
     kl_net__ws_feed_consumers(ws);
     bool said = ws->closing && ws->peer_closed && !ws->out && !kl_net__transport_busy(&ws->transport);
     if (said && !ws->ended && !ws->dead) {
-        /* closing here could reset the connection, and our last frame with it */
+        /* Only shut down the output, because closing the socket could reset the connection and lose the last frame. */
         ws->ended = true;
         ws->dead = !kl_net__transport_end(&ws->transport);
     }
@@ -99,12 +100,13 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
 
 /* ---- reading ---- */
 
-/* A client that has not logged in yet has little to say. */
+/* Returns the maximum message size, which is lower before authentication. */
 static size_t message_limit(const struct kl_net__ws *ws) {
     size_t most = ws->transport.loop->net->o.ws_max_message_bytes;
     return ws->login ? most : KL_MIN(most, ANONYMOUS_BYTES);
 }
 
+/* Handles one event of the frame parser: a message, a control frame or a protocol error. */
 static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, enum kl_ws_event event) {
     struct kl_slice payload = kl_ws_payload(parser, event);
     switch (event) {
@@ -125,7 +127,7 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
         kl_net__ws_close(ws, parser->close_code == 1005 ? 1000 : parser->close_code, "");
         break;
     case KL_WS_ON_BAD:
-        ws->peer_closed = true; /* nothing that it says now can be trusted to end anywhere */
+        ws->peer_closed = true; /* after a framing error, the boundaries of further frames are unknown */
         kl_net__ws_close(ws, parser->close_code, parser->reason);
         break;
     case KL_WS_ON_PONG:
@@ -144,7 +146,7 @@ static void charge_message(struct kl_net__ws *ws) {
     b->parser.message.charge = &b->charge;
 }
 
-/* A parser lives on only when a message has begun. */
+/* Keeps the parser in ws->parser if a message is incomplete, and frees it otherwise. */
 static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
     bool idle = kl_ws_settle(used) || ws->peer_closed;
     if (used == ws->parser) {
@@ -163,6 +165,8 @@ static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
     }
 }
 
+/* Parses received bytes and handles the resulting events. Uses a parser on the stack unless an earlier message is
+ * incomplete. */
 static void consume(struct kl_net__ws *ws, struct kl_slice in) {
     struct kl_ws_parser fresh, *parser = ws->parser;
     bool held_memory = kl_net__ws_holds_memory(ws);
@@ -215,7 +219,7 @@ static void on_frames_ready(void *ctx) {
 
 const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
 
-/* ---- the end of the server ---- */
+/* ---- moving clients and server shutdown ---- */
 
 static void ask_to_move(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
@@ -256,6 +260,7 @@ void kl_net__ws_free_all(struct kl_net__loop *l) { kl_net__ws_each(l, destroy); 
 
 /* ---- upgrade ---- */
 
+/* Creates a WebSocket that takes over the socket, and schedules its first check. */
 static struct kl_net__ws *ws_new(const struct upgrade *u, h2o_socket_t *sock) {
     struct kl_net__loop *l = u->loop;
     struct kl_net__ws *ws = kl_xcalloc(1, sizeof *ws);
@@ -276,11 +281,13 @@ static struct kl_net__ws *ws_new(const struct upgrade *u, h2o_socket_t *sock) {
     return ws;
 }
 
+/* Starts the WebSocket once h2o has sent the handshake response, and frees the upgrade state. `sock` is NULL if the
+ * upgrade failed. */
 static void on_upgraded(void *data, h2o_socket_t *sock, size_t request_bytes) {
     struct upgrade *u = data;
     if (sock) {
         h2o_buffer_consume(&sock->input, request_bytes);
-        h2o_buffer_t *early = sock->input; /* frames that came with the request */
+        h2o_buffer_t *early = sock->input; /* frames that arrived together with the handshake request */
         h2o_buffer_init(&sock->input, &h2o_socket_buffer_prototype);
         struct kl_net__ws *ws = ws_new(u, sock);
         if (u->loop->phase != KL_NET_SERVING) {
@@ -295,8 +302,8 @@ static void on_upgraded(void *data, h2o_socket_t *sock, size_t request_bytes) {
     free(u);
 }
 
-/* Authorization: Bearer, or ?token=. Anything else in the header is an authentication that will
- * fail. */
+/* Copies the token from the Authorization header or the `token` parameter into *ret. Returns true if the request has
+ * either. A header with a scheme other than Bearer yields an empty token, which fails authentication. */
 static bool find_token(const struct kl_net__request *r, struct kl_buf *ret) {
     struct kl_slice header = r->headers.authorization;
     struct kl_slice raw = kl_query_get(r->query, "token");
@@ -308,6 +315,8 @@ static bool find_token(const struct kl_net__request *r, struct kl_buf *ret) {
     return header.len || raw.ptr;
 }
 
+/* Copies the client details, options and token of the handshake request, which the WebSocket needs after the request
+ * has been freed. */
 static struct upgrade *upgrade_new(const struct kl_net__request *r) {
     struct kl_buf token = {0};
     struct kl_slice compress = kl_query_get(r->query, "compress"), compression = kl_query_get(r->query, "compression");
@@ -328,7 +337,7 @@ static struct upgrade *upgrade_new(const struct kl_net__request *r) {
     return u;
 }
 
-/* The value of a header that may be there once. */
+/* Returns the trimmed value of a header, or an absent slice if the header is repeated. */
 static struct kl_slice only(const struct kl_net__request *r, const char *name) {
     const h2o_headers_t *all = &r->req->headers;
     ssize_t at = h2o_find_header_by_str(all, name, strlen(name), -1);
@@ -336,7 +345,8 @@ static struct kl_slice only(const struct kl_net__request *r, const char *name) {
     return again ? KL_SLICE_NONE : kl_slice_trim(kl_net__header(r, name));
 }
 
-/* NULL, or why the handshake is refused, with which status. */
+/* Validates the handshake and computes the `accept` key. Returns NULL if it is valid, and otherwise an error message,
+ * with the HTTP status in *status. */
 static const char *handshake_problem(const struct kl_net__request *r, char accept[29], int *status) {
     const h2o_req_t *req = r->req;
     *status = 400;
@@ -344,7 +354,7 @@ static const char *handshake_problem(const struct kl_net__request *r, char accep
         return "A WebSocket begins with GET and HTTP/1.1";
     }
     if (req->input.authority.base == r->loop->net->host->authority.hostport.base) {
-        return "Host is missing"; /* h2o took that of its configuration */
+        return "Host is missing"; /* h2o substitutes its configured host if the header is missing */
     }
     if (!kl_header_has_token(kl_slice(req->upgrade.base, req->upgrade.len), "websocket")) {
         *status = 426;
@@ -380,7 +390,7 @@ void kl_net__ws_upgrade(struct kl_net__request *r) {
         kl_net__respond_error(r, status, "bad_handshake", problem);
         return;
     }
-    kl_count(&r->loop->counts.responses[0], 1); /* h2o answers by itself */
+    kl_count(&r->loop->counts.responses[0], 1); /* counted here, because h2o sends the 101 response itself */
     h2o_req_t *req = r->req;
     req->res.status = 101;
     req->res.reason = "Switching Protocols";

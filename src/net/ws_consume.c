@@ -1,43 +1,46 @@
-/* Consumers of topics on a WebSocket: messages are pushed as they are committed.
+/* Topic consumers on a WebSocket, to which messages are pushed as they are committed.
  *
- * A consumer keeps one CONSUME request open at the engine, and opens the next when it has sent what came. It holds at
- * most max_in_flight messages; the engine counts them. While the socket's output is full, no request is open.
+ * A consumer keeps one CONSUME request open in the engine, and starts the next one after it has sent the received
+ * messages. It holds at most max_in_flight messages, which the engine counts. No request is started while the socket's
+ * output is full.
  *
- * Each consumer is one of its own to the group. When it ends, with its socket or before, everything that it holds is
- * given back, and others get it at once. Acknowledgements under way are carried out before that.
+ * Each consumer is a separate member of its group. When it ends, with its socket or earlier, all messages that it holds
+ * are returned and become available to other consumers immediately. Acknowledgments that are in progress complete
+ * first.
  *
- *     ASKING  the engine has the request       IDLE  output is full, or the next settle opens a request
- *     ENDED   ws is NULL; it is freed when the engine has none of its requests */
+ *     WAITING   the engine has the CONSUME request
+ *     IDLE      the output is full, or the next kl_net__ws_finish_event starts a request
+ *     ENDED     ws is NULL; the consumer is freed when the engine has none of its requests */
 #include "net/internal.h"
 
 #include <stdlib.h>
 
-#define CONSUMERS_MAX 64                /* of a socket */
-#define BATCH_BYTES ((size_t)256 << 10) /* of payloads in one frame; one message may be larger */
+#define CONSUMERS_MAX 64                /* maximum number of consumers per socket */
+#define BATCH_BYTES ((size_t)256 << 10) /* payload bytes per frame; a single message may be larger */
 #define FRAME_MAX ((size_t)64 << 20)
 
 struct kl_net__consumer {
-    struct kl_net__consumer *next; /* of the socket */
-    struct kl_net__ws *ws;         /* NULL: it has ended */
+    struct kl_net__consumer *next; /* next consumer of the same socket */
+    struct kl_net__ws *ws;         /* NULL once the consumer has ended */
     struct kl_net__loop *loop;
     struct kl_slice id;
-    char name[16]; /* to the group: random */
+    char name[16]; /* random name that identifies the consumer within its group */
     struct kl_arena texts;
     struct kl_session session;
-    struct kl_topic_request request; /* CONSUME */
-    struct kl_buf out;               /* the frame that it fills */
+    struct kl_topic_request request; /* the CONSUME request, reused for each batch */
+    struct kl_buf out;               /* frame into which the CONSUME request writes its messages */
     bool asking, begun;
     _Atomic bool cancelled;
-    unsigned n_requests; /* that the engine has, acknowledgements too */
-    unsigned n_unpaid;   /* messages sent whose acknowledgement does not count for the limit of messages a second */
+    unsigned n_requests; /* number of requests in progress in the engine, including acknowledgments */
+    unsigned n_unpaid;   /* number of sent messages whose acknowledgment is exempt from the message rate limit */
 };
 struct ack {
     struct kl_topic_request request;
     struct kl_net__consumer *consumer;
-    char value[]; /* of the request */
+    char value[]; /* storage for request.value */
 };
 
-/* ---- the consumers of a socket: loop->consumers has their list ---- */
+/* ---- the list of a socket's consumers, stored in loop->consumers ---- */
 
 static struct kl_slice key_of(struct kl_net__ws *const *ws) { return kl_slice((const char *)ws, sizeof(*ws)); }
 
@@ -74,7 +77,7 @@ static void unlink_consumer(struct kl_net__consumer *c) {
     before->next = c->next;
 }
 
-/* ---- the end ---- */
+/* ---- ending consumers ---- */
 
 static void free_if_unused(struct kl_net__consumer *c) {
     if (c->ws != NULL || c->n_requests > 0) {
@@ -131,6 +134,7 @@ static const char *error_code(enum kl_rc rc) {
                                         : "SUBSCRIPTION_FAILED";
 }
 
+/* Queues the messages of a completed CONSUME request for the client, preceded by consume_ack the first time. */
 static void send_messages(struct kl_net__consumer *c) {
     const struct kl_topic_request *x = &c->request;
     if (!c->begun) {
@@ -148,23 +152,26 @@ static void send_messages(struct kl_net__consumer *c) {
     kl_buf_deinit(&c->out);
 }
 
-/* What was queued goes now; the live client's `ready` follows and settles the socket. */
+/* Sends the queued output and starts new CONSUME requests. The live client's `ready` callback runs later and calls
+ * kl_net__ws_finish_event. */
 static void go_on(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
 }
 
+/* Completes a CONSUME request: sends its messages, or ends the consumer after an error or if the login is no longer
+ * valid. */
 static void on_messages(struct kl_topic_request *x) {
     struct kl_net__consumer *c = x->ctx;
     struct kl_net__ws *ws = c->ws;
     c->asking = false;
     if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login) != KL_GRANT_HOLDS) {
-        end_consumer(c); /* ws_timer.c tells the client why */
+        end_consumer(c); /* ws_timer.c sends the reason to the client */
     }
     if (c->ws != NULL && x->rc == KL_OK) {
         send_messages(c);
     } else if (x->rc == KL_E_NOT_LEADER || x->rc == KL_E_COMMIT_UNKNOWN || x->rc == KL_E_CLUSTER_UNAVAILABLE) {
-        kl_buf_deinit(&c->out); /* nothing was handed out: the next request is for the next leader */
+        kl_buf_deinit(&c->out); /* nothing was delivered; the next request goes to the next leader */
     } else if (c->ws != NULL) {
         kl_log_if_internal("net", "consume", x->rc, &x->err);
         kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));
@@ -200,6 +207,7 @@ void kl_net__ws_feed_consumers(struct kl_net__ws *ws) {
 
 /* ---- acknowledging ---- */
 
+/* Reports the result of an ACK or NACK to the client, and frees the request. */
 static void on_ack_done(struct kl_topic_request *x) {
     struct ack *a = KL_CONTAINER_OF(x, struct ack, request);
     struct kl_net__consumer *c = a->consumer;
@@ -222,7 +230,8 @@ static void on_ack_done(struct kl_topic_request *x) {
     }
 }
 
-/* A worker that acknowledges each message by itself may send more than others. */
+/* Exempts one acknowledgment per delivered message from the message rate limit, so that a consumer can acknowledge
+ * messages individually. */
 static void pay_for_message(struct kl_net__consumer *c) {
     if (c->n_unpaid > 0 && c->ws->rate_n > 0) {
         c->n_unpaid--;
@@ -253,7 +262,7 @@ void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_t
     start_request(c, &a->request);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting consumers ---- */
 
 static bool has_room_for_one(struct kl_net__ws *ws) {
     size_t n = 0;

@@ -1,21 +1,21 @@
-/* What WebSocket messages mean: one function for each type, in the table at the end.
+/* Handling of incoming WebSocket messages. Each message type has one function, listed in the `messages` table.
  *
- * Errors go through the live client's queue as soon as there is one, so that they keep their place among the frames of
- * live queries. A message that cannot be carried out is answered by an `error` with the id of its subscription; only
- * what is no JSON at all ends the connection.
+ * Once the live client exists, errors go through its queue so that they stay in order with the frames of live queries.
+ * A message that cannot be executed gets an `error` with the id of its subscription. Only invalid JSON closes the
+ * connection.
  *
- * The live client exists while the login holds. It goes when the user's role or password changes; the connection then
- * waits for a new token of the same user. */
+ * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
+ * connection then waits for a new token of the same user. */
 #include "net/internal.h"
 
 #include <stdlib.h>
 
 #define ID_MAX 512
 #define ASK_AGAIN_MS 200
-#define QUEUED_MESSAGES 4             /* of the largest size, for one connection */
-#define READ_BYTES ((size_t)16 << 20) /* memory for what is read from one message */
+#define QUEUED_MESSAGES 4             /* queue limit per connection, in multiples of the maximum message size */
+#define READ_BYTES ((size_t)16 << 20) /* memory limit for the parsed form of one message */
 
-/* A message and the memory for what it says. */
+/* A received message, and the arena for its parsed form. */
 struct incoming {
     struct kl_slice text;
     struct kl_arena *arena;
@@ -24,7 +24,7 @@ struct incoming {
 static enum kl_rc read_message(
     const struct incoming *in, const struct kl_msg_shape *shape, void *ret, struct kl_err *err) {
     struct kl_slice copy = kl_arena_dup(in->arena, in->text);
-    KL_ASSERT(copy.ptr); /* there is room for a message of the largest size */
+    KL_ASSERT(copy.ptr); /* the arena's limit leaves space for a copy of the message */
     return kl_msg_read(shape, (char *)copy.ptr, copy.len, in->arena, ret, err);
 }
 
@@ -56,6 +56,7 @@ static void refuse(struct kl_net__ws *ws, const char *message) {
     kl_net__ws_refuse(ws, kl_slice_str(message), "Authentication failed");
 }
 
+/* Sends auth_success with the user, the role, the negotiated protocol and the cluster description. */
 static void welcome(struct kl_net__ws *ws) {
     struct kl_buf b = {0};
     const struct kl_msg_protocol protocol = {
@@ -83,11 +84,12 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
     return kl_live_client_new(l->net->o.live, l->loop, &session, &ops);
 }
 
-/* The first login, or a newer one of the same user, which prolongs the session. */
+/* Takes ownership of a login and sends auth_success. It is either the first login, or a newer one of the same user that
+ * extends the session. */
 static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     if (ws->client &&
         (ws->login->grant.role != login->grant.role || ws->login->grant.acts_for_all != login->grant.acts_for_all)) {
-        kl_net__ws_drop_client(ws); /* its queries ended when the role or FOR was changed */
+        kl_net__ws_drop_client(ws); /* a change of the role or of FOR ends the user's queries */
     }
     free(ws->login);
     ws->login = login;
@@ -95,17 +97,18 @@ static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
         ws->client = client_new(ws);
     }
     kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
-    kl_net__ws_schedule(ws); /* when it expires */
+    kl_net__ws_schedule(ws); /* schedules a check for when the token expires */
     welcome(ws);
 }
 
 static void await_introduction(struct kl_net__ws *ws, struct kl_slice token);
 
-/* Why a provider's token is refused is told. What may pass is no verdict on it, so the client comes again. */
+/* Rejects a token. For a provider's token, the client is given the reason. A temporary failure does not mean that the
+ * token is invalid, so it closes with 1013 and the client reconnects. */
 static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
         refuse(ws, "Token expired");
-    } else if (rc == KL_E_SCOPE) { /* of an agent */
+    } else if (rc == KL_E_SCOPE) { /* the token belongs to an agent */
         refuse(ws, err->msg);
     } else if (!kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
         refuse(ws, "Invalid credentials");
@@ -140,7 +143,8 @@ void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
     }
 }
 
-/* The claims of a local account are those of its record, which may have changed without an end of its tokens. */
+/* Refreshes the claims of a local account from its user record, which can change without revoking the account's
+ * tokens. */
 static void follow_record(struct kl_net__ws *ws) {
     struct kl_arena arena;
     struct kl_user user;
@@ -183,7 +187,8 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
     }
 }
 
-/* What cannot be read is empty, and refused like a wrong token. */
+/* Handles an `authenticate` message. Fields that cannot be parsed are left empty, so such a message is rejected like an
+ * invalid token. */
 static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_net *net = ws->transport.loop->net;
     struct kl_msg_authenticate m;
@@ -199,7 +204,8 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     if (m.moves && !ws->moves) {
         ws->moves = true;
         atomic_fetch_add(&net->n_moving, 1);
-        if (net->moved_by_ms) { /* it would give up a good connection for one that is about to end */
+        if (net->moved_by_ms) {
+            /* keep the client from leaving a working connection for a server that is about to stop */
             kl_net__ws_close(ws, 1001, "Server shutting down");
             return;
         }
@@ -211,7 +217,7 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
 
 static int64_t value_of(const struct kl_msg_whole *number) { return number->given ? number->value : -1; }
 
-/* Without a client it says so. */
+/* Returns true if the connection is authenticated. Otherwise sends an error for the subscription `id`. */
 static bool is_authenticated(struct kl_net__ws *ws, struct kl_slice id) {
     if (!ws->client) {
         kl_net__ws_error(ws, id, "AUTH_REQUIRED", "Authentication is required before subscribing");
@@ -226,7 +232,7 @@ static const char *options_problem(const struct kl_msg_subscribe_options *o) {
                : NULL;
 }
 
-/* problem: what is wrong with the message, or NULL. */
+/* Validates and starts one subscription. `problem` is the parse error of the enclosing message, or NULL. */
 static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscription *m, const char *problem) {
     static const struct kl_msg_subscribe_options none;
     const struct kl_msg_subscribe_options *o = m->options ? m->options : &none;
@@ -270,7 +276,7 @@ static void follow_table(struct kl_net__ws *ws, const struct kl_table *t, const 
     kl_buf_deinit(&sql);
 }
 
-/* Every USER table of the caller. */
+/* Subscribes to the caller's rows in every USER table. */
 static void follow_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) {
     struct kl_slice id = KL_S("all");
     if (!is_authenticated(ws, id)) {
@@ -290,6 +296,8 @@ static void follow_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) 
     kl_cat_release(cat);
 }
 
+/* Handles a `subscribe` message, which has one subscription, a list of them, or a request for all of the user's
+ * tables. */
 static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_subscribe m;
     struct kl_err err = {0};
@@ -338,6 +346,8 @@ static int partition_of(const struct kl_msg_whole *number, int otherwise) {
     return number->given ? (int)KL_MIN(number->value, INT32_MAX) : otherwise;
 }
 
+/* Parses and validates a `consume` message into `x`. *ret_c is set even on an error, so that the caller can report the
+ * consumer's id. */
 static enum kl_rc read_consumer(
     const struct incoming *in, const struct kl_msg_consumer **ret_c, struct kl_topic_request *x, struct kl_err *err) {
     static const struct kl_msg_consumer none;
@@ -422,14 +432,15 @@ static void ignore(struct kl_net__ws *ws, const struct incoming *in) {
 static const struct {
     const char *type;
     void (*run)(struct kl_net__ws *ws, const struct incoming *in);
-    bool as_user; /* only when the login still holds */
+    bool as_user; /* the login is checked again before the handler runs */
 } messages[] = {
     {"authenticate", on_authenticate, false}, {"subscribe", on_subscribe, true}, {"unsubscribe", on_unsubscribe, false},
     {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
-    {"next_batch", ignore, false}, /* batches are pushed as the socket drains */
-    {"ping", ignore, false},       /* only counts as life */
+    {"next_batch", ignore, false}, /* not needed, because batches are pushed as the socket drains */
+    {"ping", ignore, false},       /* only shows that the client is alive */
 };
 
+/* Calls the handler for the message's type. A message without a type is treated as `subscribe`. */
 static void dispatch(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_any_message any;
     struct kl_err err = {0};
@@ -478,23 +489,23 @@ static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
     kl_arena_deinit(&arena);
 }
 
-/* ---- messages that wait ----
+/* ---- queued messages ----
  *
- * In a cluster they wait until this server has what was committed when they came. They keep their order: while one
- * waits, the next ones queue behind it. Those need a question of their own, which is asked when the first one is
- * answered. Without a leader they wait until there is one.
+ * In a cluster, a message waits for a read barrier, so that this node has everything that was committed when the
+ * message arrived. Messages keep their order: while one waits, later ones are queued after it. Those need their own
+ * barrier, which starts when the first one completes. Without a leader, they wait until one is elected.
  *
- * On any server they wait while the token of an `authenticate` is being introduced. */
+ * On any server, messages also wait while the token of an `authenticate` message is in OIDC resolution. */
 
 struct kl_net__ws_queue {
     struct kl_task answer;
     struct kl_delayed again;
-    struct kl_net__ws *ws; /* NULL: it has gone */
+    struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
     bool fresh;
-    bool introduces;     /* an introduction holds it, and no question is under way */
-    bool rests;          /* `again` is posted, and no question is under way */
-    struct kl_buf texts; /* each behind its length */
-    size_t asked;        /* bytes of those that had come before the question */
+    bool introduces;     /* an OIDC task holds the queue, and no read barrier is in progress */
+    bool rests;          /* the retry timer is pending, and no read barrier is in progress */
+    struct kl_buf texts; /* queued messages, each prefixed with its length */
+    size_t asked;        /* length of the messages that were queued before the current barrier started */
 };
 
 static void take_answer(struct kl_task *t);
@@ -512,7 +523,8 @@ static void ask_again(struct kl_task *t) {
     ask(q);
 }
 
-/* A server that is being filled, or has a full disk, refuses a question at once. */
+/* Retries the barrier after a delay, because it fails immediately on a node that awaits a snapshot transfer or has a
+ * full disk. */
 static void rest(struct kl_net__ws_queue *q) {
     q->rests = true;
     q->again.task.run = ask_again;
@@ -535,13 +547,15 @@ static void take_asked(struct kl_net__ws_queue *q) {
     memmove(q->texts.data, q->texts.data + taken, q->texts.len);
 }
 
+/* Handles the messages that a completed read barrier covers. Then starts another barrier for the remaining ones,
+ * schedules a retry, or frees the queue. */
 static void take_answer(struct kl_task *t) {
     struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, answer, t);
     struct kl_net__ws *ws = q->ws;
     if (ws && q->fresh && !ws->closing && q->asked > 0) {
         take_asked(q);
     }
-    if (q->introduces) { /* take_introduced goes on from here */
+    if (q->introduces) { /* on_resolved continues with the remaining messages */
         kl_net__ws_settle(ws);
         return;
     }
@@ -573,7 +587,8 @@ static void take_introduced(struct kl_net__introduction *in) {
     take_answer(&q->answer);
 }
 
-/* A queue that exists is being taken from: nothing else holds it. */
+/* Starts OIDC resolution for a token, and queues later messages until it completes. If a queue already exists, the
+ * caller is processing it, so no other operation holds it. */
 static void await_introduction(struct kl_net__ws *ws, struct kl_slice token) {
     if (!ws->queue) {
         ws->queue = kl_xcalloc(1, sizeof *ws->queue);
@@ -608,6 +623,6 @@ void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
         kl_loop_take_back(ws->transport.loop->loop, &q->again);
         free_queue(q);
     } else if (q) {
-        q->ws = NULL; /* the answer frees it */
+        q->ws = NULL; /* the pending callback frees the queue */
     }
 }

@@ -1,10 +1,10 @@
-/* What a WebSocket sends: frames of live queries, and the server's own (pongs, errors, the close frame).
+/* WebSocket output: the frames of live queries, and the server's own frames (pongs, errors and the close frame).
  *
- * Frames go from the live client's queue to the kernel in one call, headers and payloads side by side, without a copy.
- * What the kernel does not take waits in `out`, as references to the shared frames, until the socket has room. Own
- * frames always pass through `out`, so that the answers to everything from one read leave in one write.
+ * Frames go from the live client's queue to the kernel in one vectored write, without being copied. Frames that the
+ * kernel does not accept wait in `out`, as references to the shared frames, until the socket is writable. The server's
+ * own frames always pass through `out`, so that the responses to all messages of one read are sent in one write.
  *
- * One flush sends one batch; the rest waits for the next turn of the loop. */
+ * Each flush sends one batch. The rest waits for the next iteration of the event loop. */
 #include "net/internal.h"
 
 #include <stdlib.h>
@@ -14,10 +14,10 @@
 #define OWN_MAX (64u << 10)
 
 struct kl_net__ws_out {
-    size_t sent; /* bytes of the first frame, or of `own` when there is none, that are gone */
+    size_t sent; /* bytes already sent of the first frame, or of `own` if there are no frames */
     unsigned n;
-    bool disowned;     /* the client that the frames are from is no more */
-    struct kl_buf own; /* whole frames, sent after the others */
+    bool disowned;     /* the live client that produced the frames has been closed */
+    struct kl_buf own; /* the server's own encoded frames, sent after `frames` */
     struct kl_frame *frames[BATCH_FRAMES];
 };
 
@@ -60,7 +60,7 @@ void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_s
     }
     struct kl_buf *own = &out_of(ws)->own;
     if (own->len + payload.len > OWN_MAX) {
-        /* a peer that does not read; pongs may be left out */
+        /* The peer is not reading. Pongs may be dropped, but losing a text message ends the connection. */
         ws->dead = ws->dead || opcode == KL_WS_TEXT;
         return;
     }
@@ -73,7 +73,7 @@ void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reas
     kl_ws_put_close(&out_of(ws)->own, code, kl_slice_str(reason));
 }
 
-/* ---- one call ---- */
+/* ---- writing one batch ---- */
 
 static size_t describe(const struct kl_net__ws *ws, struct kl_frame *f, uint8_t head[10], struct iovec iov[2]) {
     struct kl_slice packed = ws->gzip ? kl_frame_gzip(f) : KL_SLICE_NONE;
@@ -93,7 +93,7 @@ static ssize_t send_from(struct kl_net__ws *ws, size_t skip, struct iovec *iov, 
     return kl_net__transport_send(&ws->transport, iov, n);
 }
 
-/* Forgets what was sent, and makes room for as much at the client. */
+/* Releases the frames that have been sent completely, and frees the same amount of space in the live client's queue. */
 static void account(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_t *sizes) {
     size_t json = 0;
     unsigned done = 0;
@@ -109,7 +109,7 @@ static void account(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_
     }
 }
 
-/* True: all of it went. */
+/* Writes as much of `o` as the socket accepts. Returns true if everything was sent. */
 static bool transmit(struct kl_net__ws *ws, struct kl_net__ws_out *o) {
     uint8_t heads[BATCH_FRAMES][10];
     size_t sizes[BATCH_FRAMES], n = 0;
@@ -130,7 +130,7 @@ static bool transmit(struct kl_net__ws *ws, struct kl_net__ws_out *o) {
     return o->n == 0 && o->sent == o->own.len;
 }
 
-/* ---- what goes next ---- */
+/* ---- choosing the next output ---- */
 
 static bool send_waiting(struct kl_net__ws *ws) {
     bool all = !ws->out || (!ws->out->n && !ws->out->own.len) || transmit(ws, ws->out);
@@ -140,7 +140,7 @@ static bool send_waiting(struct kl_net__ws *ws) {
     return all;
 }
 
-/* False: there may be more. */
+/* Sends one batch from the live client's queue. Returns false if output may remain. */
 static bool send_new(struct kl_net__ws *ws) {
     struct kl_net__ws_out o;
     size_t bytes = 0;

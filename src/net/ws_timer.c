@@ -1,30 +1,30 @@
-/* When a WebSocket is checked: time limits, its login, pings.
+/* Periodic checks of WebSockets: timeouts, login validity and pings.
  *
- * A timer wheel has a list for each tenth of a second of the next minute. A connection stands where its next check is
- * due, at the latest after a minute. Checks of one second are spread over its ten lists. When users or revocations have
- * changed, all connections are checked within a second. To wake up less often, the lists of half a second run together
- * unless they are long.
+ * A timer wheel has one list for each tenth of a second of the next minute. Each connection is in the list at which its
+ * next check is due, at most a minute ahead. Checks that are due in the same second are spread over its ten lists. When
+ * users or revocations change, all connections are checked within a second. To reduce wakeups, the lists of half a
+ * second are processed together unless they are long.
  *
- * The kernel finds out that a peer has gone (transport.c). Pings are for clients behind a proxy, since the kernel sees
- * only the proxy and proxies cut silent connections, and for servers that configure them. */
+ * The kernel detects dead peers (transport.c). Pings are sent only if the server is configured to, or if the client is
+ * behind a proxy: the kernel then sees only the proxy, and proxies close idle connections. */
 #include "net/internal.h"
 
 #include <stdlib.h>
 
 #define CLOSE_WAIT_S 5
-#define RELAYED_PING_S 50 /* proxies cut what was silent for a minute */
+#define RELAYED_PING_S 50 /* proxies close connections that are idle for a minute */
 #define TICK_MS 100
 #define TICKS_PER_S (1000 / TICK_MS)
 #define WHEEL_S 64
 #define REST_MS 500
 #define BUSY_MS 50
-#define LOOKED_AT_MAX 256 /* connections, before others have their turn */
+#define LOOKED_AT_MAX 256 /* connections checked per timer run before yielding to other work */
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
-    uint32_t tick;       /* the next that is due */
-    uint32_t unswept;    /* lists to look at because of a new generation, from the last on */
-    uint64_t generation; /* of the tokens */
+    uint32_t tick;       /* next tick to process */
+    uint32_t unswept;    /* number of lists still to check after a generation change, from the last list down */
+    uint64_t generation; /* token generation at the last timer run */
 };
 
 struct kl_net__wheel *kl_net__wheel_new(void) {
@@ -39,9 +39,9 @@ static uint32_t now_tick(const struct kl_net__loop *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->net->started_ns) / (TICK_MS * 1000000LL));
 }
 
-/* ---- what is due ---- */
+/* ---- deadlines ---- */
 
-/* Seconds of silence before a ping; 0: none. */
+/* Returns the number of idle seconds after which a ping is sent, or 0 if pings are disabled. */
 static uint32_t heartbeat_s(const struct kl_net__ws *ws) {
     uint32_t given = ws->transport.loop->net->o.ws_heartbeat_s;
     return given || !ws->relayed ? given : RELAYED_PING_S;
@@ -75,6 +75,8 @@ void kl_net__ws_schedule(struct kl_net__ws *ws) {
     kl_net__list_add(&w->at[tick % KL_LEN(w->at)], &ws->link);
 }
 
+/* Checks an open connection: verifies its login, applies the authentication and heartbeat timeouts, and sends a ping if
+ * one is due. */
 static void check_open(struct kl_net__ws *ws, uint32_t now) {
     const struct kl_net_options *o = &ws->transport.loop->net->o;
     uint32_t heartbeat = heartbeat_s(ws);
@@ -110,7 +112,8 @@ static void look_at(struct kl_net__ws *ws) {
     kl_net__ws_settle(ws);
 }
 
-/* Each may be destroyed or move to any list, this one too. Returns how many there were. */
+/* Calls `visit` for each connection in the list, and returns their number. `visit` may destroy the connection or move
+ * it to any list, including this one. */
 static size_t each_of(struct kl_net__link *list, void (*visit)(struct kl_net__ws *ws)) {
     struct kl_net__link all = *list;
     size_t n = 0;
@@ -134,6 +137,8 @@ void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws
     }
 }
 
+/* Checks the connections that are due, continues the sweep after a generation change, sends move requests and restarts
+ * the timer. */
 static void on_tick(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     struct kl_net__wheel *w = l->wheel;

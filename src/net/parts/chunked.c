@@ -1,10 +1,11 @@
-/* Transfer-Encoding: chunked (RFC 9112, 7.1), decoded in place while it comes. */
+/* Incremental, in-place decoder for Transfer-Encoding: chunked (RFC 9112, 7.1). */
 #include "net/parts/parts.h"
 
-#define SIZE_DIGITS 12      /* 256 TiB */
-#define LINE_BYTES_MAX 4096 /* of an extension or a trailer */
+#define SIZE_DIGITS 12      /* allows chunk sizes up to 256 TiB */
+#define LINE_BYTES_MAX 4096 /* maximum length of a chunk extension or a trailer line */
 
-/* One byte of what stands around the chunks. False: it cannot stand there. */
+/* Processes one byte of the framing around the chunk data. Returns false if the byte is not valid in the current
+ * state. */
 static bool take_mark(struct kl_chunked *d, char c) {
     int digit = kl_hex_value(c);
     switch (d->state) {
@@ -29,7 +30,7 @@ static bool take_mark(struct kl_chunked *d, char c) {
         d->state = KL_CHUNKED_SIZE;
         d->n = 0;
         return c == '\n';
-    case KL_CHUNKED_TRAILER: /* n: bytes of its line; a header here says nothing that we need */
+    case KL_CHUNKED_TRAILER: /* d->n counts the bytes of the line; trailer fields are ignored */
         if (c == '\r') {
             d->state = d->n == 0 ? KL_CHUNKED_END_LF : KL_CHUNKED_TRAILER_LF;
         }

@@ -1,4 +1,5 @@
-/* Cookies, origins, addresses, query strings: pure functions over slices. Any thread. */
+/* Parsing of cookies, origins, addresses and query strings. These are pure functions over slices, and may be called
+ * from any thread. */
 #include "net/parts/parts.h"
 
 #include <arpa/inet.h>
@@ -29,7 +30,7 @@ bool kl_ip_parse(struct kl_slice s, struct kl_ip *ret) {
     } else {
         const char *colon = s.len ? memchr(s.ptr, ':', s.len) : NULL;
         bool only = colon && !memchr(colon + 1, ':', s.len - (size_t)(colon + 1 - s.ptr));
-        s.len = only ? (size_t)(colon - s.ptr) : s.len; /* IPv4 with a port */
+        s.len = only ? (size_t)(colon - s.ptr) : s.len; /* a single colon separates an IPv4 address from its port */
     }
     if (!s.len || s.len >= sizeof text) {
         return false;
@@ -123,7 +124,7 @@ bool kl_forwarded_for(struct kl_slice hops, const struct kl_cidr *trusted, size_
             return false;
         }
         if (kl_ip_is_loopback(&ip)) {
-            continue; /* of the proxy's own machine, not of ours */
+            continue; /* this refers to the proxy's machine and must not be mistaken for a local client */
         }
         *client = ip;
         if (!is_trusted(&ip, trusted, n)) {
@@ -135,7 +136,7 @@ bool kl_forwarded_for(struct kl_slice hops, const struct kl_cidr *trusted, size_
 
 /* ---- headers ---- */
 
-/* Takes the part before the separator off the front. */
+/* Removes the part before the next separator from the front of *rest, and returns it trimmed. */
 static struct kl_slice next_part(struct kl_slice *rest, char separator) {
     const char *at = rest->len ? memchr(rest->ptr, separator, rest->len) : NULL;
     struct kl_slice part = at ? kl_slice(rest->ptr, (size_t)(at - rest->ptr)) : *rest;
@@ -228,7 +229,8 @@ struct kl_slice kl_auth_scheme(struct kl_slice authorization, const char *scheme
     return rest.len ? rest : KL_SLICE_NONE;
 }
 
-/* Digits, as many as there are: what no file has is as good as the largest number. Empty: -1. */
+/* Parses a byte position of a Range header. An empty string yields -1, and a value that overflows yields INT64_MAX,
+ * which exceeds every file size. Returns false if a character is not a digit. */
 static bool read_position(struct kl_slice digits, int64_t *ret) {
     bool good = true;
     for (size_t i = 0; good && i < digits.len; i++) {

@@ -1,9 +1,9 @@
-/* A token bucket per key: it holds at most `per_sec` tokens and gains as many in a second.
- * Whoever comes too often gets that many a second and no more, for as long as he goes on: nobody is shut out.
+/* A token bucket per key. Each bucket holds at most `per_sec` tokens and gains that many per second. A client that
+ * exceeds the rate is throttled to it, but is never locked out.
  *
- * Keys are 64-bit hashes under a random seed; sets of four, the least recently used gives way. A
- * peer that can make up addresses at will can push others out of a set, which only gives those a
- * full bucket: memory stays fixed. Sets share 16 locks. */
+ * Keys are stored as 64-bit hashes with a random seed, in a four-way set-associative table that evicts the least
+ * recently used entry, so memory is fixed. A peer that can use arbitrary addresses can evict other keys, which only
+ * gives those keys a full bucket. The sets share 16 locks. */
 #include "net/parts/parts.h"
 
 #include <pthread.h>
@@ -15,17 +15,17 @@
 #define SECOND_NS 1000000000LL
 
 struct entry {
-    uint64_t key; /* 0: free */
+    uint64_t key; /* hash of the key; 0 marks a free entry */
     int64_t last_ns;
-    int64_t tokens_ns; /* credit: one token is SECOND_NS / per_sec */
+    int64_t tokens_ns; /* remaining credit; one token is worth SECOND_NS / per_sec */
 };
 
 struct kl_limiter {
     struct kl_limiter_options o;
     uint64_t seed;
-    size_t sets; /* a power of two */
+    size_t sets; /* number of sets; a power of two */
     struct entry *entries;
-    pthread_mutex_t locks[STRIPES]; /* of the sets with this remainder */
+    pthread_mutex_t locks[STRIPES]; /* lock i protects the sets whose index modulo STRIPES is i */
 };
 
 struct kl_limiter *kl_limiter_new(const struct kl_limiter_options *o) {

@@ -1,11 +1,11 @@
-/* Takes a multipart/form-data body apart while it comes: parts between "--boundary" lines, each with headers, an empty
- * line and content. What cannot be told yet (a piece of a boundary or of headers) waits in `rest`; content is passed on
- * as it comes. */
+/* Incremental parser for multipart/form-data bodies. Parts are separated by "--boundary" lines, and each has headers,
+ * an empty line and content. Input that cannot be parsed yet, such as a partial boundary or incomplete headers, waits
+ * in `rest`. Content is passed to the callback as it arrives. */
 #include "net/parts/parts.h"
 
-#define HEAD_MAX ((size_t)16 << 10) /* of one part's headers */
+#define HEAD_MAX ((size_t)16 << 10) /* maximum size of one part's headers */
 #define LINE_MAX_BYTES 1000
-#define REST_MAX ((size_t)256 << 20) /* more than is ever fed at once */
+#define REST_MAX ((size_t)256 << 20) /* larger than any single input to kl_multipart_feed */
 
 static enum kl_rc bad(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: %s", what);
@@ -19,7 +19,8 @@ static struct kl_slice up_to(struct kl_slice s, const char *end) { return kl_sli
 
 /* ---- headers ---- */
 
-/* Browsers write a quote and line breaks as %22, %0D and %0A, and nothing else; curl writes \" and \\. */
+/* Appends a quoted parameter value without its escapes. Browsers escape only quotes and line breaks, as %22, %0D and
+ * %0A; curl writes \" and \\. */
 static void put_unescaped(struct kl_slice quoted, struct kl_buf *out) {
     static const struct {
         struct kl_slice from;
@@ -36,7 +37,8 @@ static void put_unescaped(struct kl_slice quoted, struct kl_buf *out) {
     }
 }
 
-/* One `name=value` off the front, of which the value may be in quotes. */
+/* Removes one `name=value` parameter, whose value may be quoted, from the front of *rest. Returns false if none is
+ * left. */
 static bool next_param(struct kl_slice *rest, struct kl_slice *ret_name, struct kl_slice *ret_value, bool *ret_quoted) {
     const char *equals = rest->len ? memchr(rest->ptr, '=', rest->len) : NULL;
     if (!equals) {
@@ -56,13 +58,13 @@ static bool next_param(struct kl_slice *rest, struct kl_slice *ret_name, struct 
     return true;
 }
 
-/* filename*=UTF-8'en'a%20b, in which the language may be missing. */
+/* Decodes an extended parameter value, as in filename*=UTF-8'en'a%20b. The language may be empty. */
 static void put_extended(struct kl_slice text, struct kl_buf *out) {
     for (int i = 0; i < 2; i++) {
         const char *quote = find(text, KL_S("'"));
         text = quote ? kl_slice_from(text, (size_t)(quote + 1 - text.ptr)) : text;
     }
-    for (size_t i = 0; i < text.len; i++) { /* a plus is one */
+    for (size_t i = 0; i < text.len; i++) { /* unlike in a query string, '+' is not a space */
         bool escape = text.ptr[i] == '%' && text.len - i > 2 && kl_hex_decode(out, kl_slice(text.ptr + i + 1, 2));
         if (!escape) {
             kl_buf_putc(out, text.ptr[i]);
@@ -71,6 +73,8 @@ static void put_extended(struct kl_slice text, struct kl_buf *out) {
     }
 }
 
+/* Reads the name and the filename of a part from its Content-Disposition value. filename* takes precedence over
+ * filename. */
 static void read_disposition(struct kl_multipart *m, struct kl_slice value) {
     struct kl_slice name, text;
     bool quoted;
@@ -111,6 +115,7 @@ static void read_header(struct kl_multipart *m, struct kl_slice line) {
     }
 }
 
+/* Parses the headers of a part and calls the `begin` callback. Fails if the part has no name. */
 static enum kl_rc begin_part(struct kl_multipart *m, struct kl_slice head, struct kl_err *err) {
     kl_buf_clear(&m->name);
     kl_buf_clear(&m->filename);
@@ -131,7 +136,7 @@ static enum kl_rc begin_part(struct kl_multipart *m, struct kl_slice head, struc
     return m->ops->begin(m->ctx, &h, err);
 }
 
-/* ---- steps: each takes what it understands off the front; *more: another may follow ---- */
+/* ---- parser steps: each consumes input from the front, and sets *more if another step can follow ---- */
 
 static enum kl_rc take_content(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
     struct kl_slice mark = kl_slice(m->mark, m->mark_len);
@@ -149,6 +154,7 @@ static enum kl_rc take_content(struct kl_multipart *m, struct kl_slice *in, bool
     return found && inside ? m->ops->end(m->ctx, err) : KL_OK;
 }
 
+/* Parses the rest of a boundary line, which is either "--" for the end of the body, or optional whitespace and CRLF. */
 static enum kl_rc take_line(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
     *more = in->len >= 2;
     if (kl_slice_starts_with(*in, KL_S("--"))) {
@@ -181,6 +187,7 @@ static enum kl_rc take_head(struct kl_multipart *m, struct kl_slice *in, bool *m
     return begin_part(m, head, err);
 }
 
+/* Runs parser steps until more input is needed or the body has ended. */
 static enum kl_rc take_all(struct kl_multipart *m, struct kl_slice *in, struct kl_err *err) {
     bool more = true;
     while (more && m->state != KL_MULTIPART_ENDED) {
@@ -198,7 +205,7 @@ static enum kl_rc take_all(struct kl_multipart *m, struct kl_slice *in, struct k
     return KL_OK;
 }
 
-/* ---- the whole ---- */
+/* ---- public functions ---- */
 
 enum kl_rc kl_multipart_init(struct kl_multipart *m, struct kl_slice boundary, const struct kl_multipart_ops *ops,
     void *ctx, struct kl_err *err) {
@@ -208,7 +215,7 @@ enum kl_rc kl_multipart_init(struct kl_multipart *m, struct kl_slice boundary, c
     }
     memcpy(m->mark + 4, boundary.ptr, boundary.len);
     m->mark_len = boundary.len + 4;
-    kl_buf_puts(&m->rest, "\r\n"); /* the first boundary may stand at the start */
+    kl_buf_puts(&m->rest, "\r\n"); /* lets the first boundary match at the very start of the body */
     return KL_OK;
 }
 

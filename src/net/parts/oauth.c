@@ -1,4 +1,5 @@
-/* See oauth.h. A signed text is base64url of: kind u8 | fields | HMAC-SHA-256 of all that. s: varint length, bytes.
+/* Redirect URIs, client ids, authorization codes and PKCE; see oauth.h. A signed value is the base64url encoding of:
+ * kind u8 | fields | HMAC-SHA-256 of both. Below, "s" is a string with a varint length prefix.
  *
  *   client   'C' | s name | digests of its redirect_uris
  *   code     'G' | id, 32 hex digits | expires, user created, epoch, scopes: varints | s user | s issuer |
@@ -13,12 +14,12 @@
 #include <stdio.h>
 
 #define MAC_BYTES 32
-#define SEALED_MAX 1024 /* bytes, decoded */
+#define SEALED_MAX 1024 /* maximum size of a signed value after base64 decoding */
 #define LETTERS "abcdefghijklmnopqrstuvwxyz"
 #define CAPITALS "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 #define DIGITS "0123456789"
 
-/* Bytes at its start that are in the set. */
+/* Returns the length of the prefix of `s` that consists only of characters in `set`. */
 static size_t span_of(struct kl_slice s, const char *set) {
     size_t n = 0;
     while (n < s.len && s.ptr[n] != '\0' && strchr(set, s.ptr[n]) != NULL) {
@@ -36,7 +37,8 @@ static bool is_among(struct kl_slice s, const char *const *list) {
 
 /* ---- redirect_uri ---- */
 
-/* A browser must find the same host as the page shows, so only the plainest form passes: no user, no escapes. */
+/* Splits the authority of a URI into host and port. A browser must arrive at the same host that the consent page shows,
+ * so user information and escapes are rejected. */
 static bool split_authority(struct kl_slice rest, struct kl_slice *ret_host, struct kl_slice *ret_port) {
     if (!kl_slice_starts_with(rest, KL_S("//"))) {
         return false;
@@ -81,7 +83,8 @@ void kl_oauth_digest(struct kl_slice text, uint8_t ret[KL_OAUTH_DIGEST_BYTES]) {
     memcpy(ret, SHA256((const uint8_t *)(text.ptr ? text.ptr : ""), text.len, all), KL_OAUTH_DIGEST_BYTES);
 }
 
-/* A program on the person's machine listens at whatever port is free (RFC 8252). */
+/* Validates a redirect URI and computes its digest. The port of a loopback URI is left out, because a local program
+ * listens on any free port (RFC 8252). */
 static enum kl_rc digest_uri(struct kl_slice uri, uint8_t ret[KL_OAUTH_DIGEST_BYTES], struct kl_err *err) {
     char room[KL_OAUTH_URI_MAX + 1];
     struct kl_buf text = kl_buf_on(room, sizeof(room));
@@ -104,7 +107,7 @@ static void sign_bytes(const uint8_t key[32], struct kl_slice bytes, uint8_t ret
     KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)bytes.ptr, bytes.len, ret, &len) != NULL);
 }
 
-/* Frees `fields`. */
+/* Signs `fields`, appends the base64url encoding to `out`, and frees `fields`. */
 static void seal_fields(const struct kl_oauth_keys *k, struct kl_buf *fields, struct kl_buf *out) {
     uint8_t mac[MAC_BYTES];
     sign_bytes(k->key[0], kl_buf_view(fields), mac);
@@ -113,7 +116,8 @@ static void seal_fields(const struct kl_oauth_keys *k, struct kl_buf *fields, st
     kl_buf_deinit(fields);
 }
 
-/* *ret reads from `room`, behind the kind. */
+/* Decodes a signed value into `buffer` and verifies its kind and signature. On success, returns true and positions *ret
+ * after the kind byte. */
 static bool open_fields(
     const struct kl_oauth_keys *k, char kind, struct kl_slice text, char room[SEALED_MAX], struct kl_reader *ret) {
     struct kl_buf bytes = kl_buf_on(room, SEALED_MAX);
@@ -140,7 +144,8 @@ static void read_into(struct kl_reader *r, void *to, size_t n) {
 
 /* ---- clients ---- */
 
-/* The name is shown to a person and becomes that of a token: no character may hide or turn others. */
+/* Copies a client's name without control, invisible or bidirectional characters, which could disguise it. The name is
+ * shown to the user and becomes part of the token's name. */
 static void clean_name(struct kl_slice given, char ret[KL_OAUTH_NAME_MAX + 1]) {
     struct kl_buf name = kl_buf_on(ret, KL_OAUTH_NAME_MAX + 1);
     given = kl_utf8_valid(given) ? given : KL_SLICE_NONE;

@@ -1,10 +1,9 @@
-/* Statements that are repeated have the same columns each time, and describing them costs more than
- * writing a row of them.
+/* Cache of JSON column descriptions. A repeated statement has the same columns each time, and describing them costs
+ * more than writing a row.
  *
- * 64 places, chosen by where the columns lie in memory: they belong to a plan, and a plan that is
- * used again is found at the same address. The address proves nothing, since another plan may lie
- * there later: an entry is used only when its own copy of the columns equals those that are given.
- * An entry is at most ENTRY_MAX bytes; what is larger is written anew each time. */
+ * The cache has 64 slots, selected by the address of the column array: the array belongs to a plan, and a reused plan
+ * has the same address. Another plan may later occupy that address, so an entry is used only if its own copy of the
+ * columns equals the requested columns. Descriptions whose entry would exceed ENTRY_MAX bytes are not cached. */
 #include "net/parts/parts.h"
 
 #include "messages/messages.h"
@@ -16,8 +15,8 @@
 
 struct entry {
     size_t n, names_len, json_len;
-    struct kl_sink_col *cols; /* names point into bytes */
-    char bytes[];             /* columns, names, JSON */
+    struct kl_sink_col *cols; /* copy of the columns; their names point into `bytes` */
+    char bytes[];             /* the column array, followed by the names and the JSON */
 };
 
 struct kl_schema_cache {
@@ -52,6 +51,7 @@ static bool same(const struct entry *e, const struct kl_sink_col *cols, size_t n
     return true;
 }
 
+/* Allocates an entry with copies of the columns and their JSON. Returns NULL if it would exceed ENTRY_MAX bytes. */
 static struct entry *make(const struct kl_sink_col *cols, size_t n, struct kl_slice json) {
     size_t names_len = 0;
     for (size_t i = 0; i < n; i++) {

@@ -1,7 +1,7 @@
-/* 1,024 places, each the home of the keys whose hash ends there; a newer one takes the place. So
- * memory is bounded (keys of more than KEY_MAX bytes are not kept) and a look-up is one
- * comparison of the whole key. A miss costs a signature check and a read of the user, never a
- * wrong answer. */
+/* A direct-mapped cache of verified credentials with 1,024 slots. A key's hash selects its slot, and a new entry
+ * replaces the old one. Memory is therefore bounded (keys longer than KEY_MAX bytes are not cached), and a lookup is
+ * one comparison of the whole key. A miss costs a signature check and a read of the user, but never causes a wrong
+ * result. */
 #include "net/parts/parts.h"
 
 #include <openssl/crypto.h>
@@ -12,10 +12,10 @@
 
 struct entry {
     uint64_t hash, generation;
-    int64_t expires_s, minute_s; /* minute_s: when the minute began */
+    int64_t expires_s, minute_s; /* minute_s is the time of the last hit that set first_in_minute */
     struct kl_grant grant;
     uint32_t key_len, user_len, claims_len;
-    char bytes[]; /* key, user, claims */
+    char bytes[]; /* the key, followed by the user id and the claims */
 };
 
 struct kl_session_cache {
@@ -26,7 +26,7 @@ struct kl_session_cache *kl_session_cache_new(void) {
     return kl_xcalloc(1, sizeof(struct kl_session_cache));
 }
 
-/* In a time that does not tell where they differ, a word at a time. */
+/* Compares two byte strings in constant time, one word at a time. */
 static bool same(const char *a, const char *b, size_t n) {
     uint64_t differ = 0;
     for (; n >= 8; a += 8, b += 8, n -= 8) {

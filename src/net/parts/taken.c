@@ -1,5 +1,5 @@
-/* Alone in its file: the kernel's header has the newer fields, and does not go with the C library's, which libuv
- * includes. */
+/* Reads the acknowledged byte count of a TCP socket. This needs its own file because only the kernel's header has the
+ * newer tcp_info fields, and it conflicts with the C library's header, which libuv includes. */
 #include "net/parts/parts.h"
 
 #include <linux/tcp.h>
