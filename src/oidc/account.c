@@ -1,18 +1,19 @@
-/* The account of a provider's subject.
+/* Maps a provider's subject to an account.
  *
- *   subject                          id
- *   a UUID                           the same, so that rows brought along from the provider's database stay the user's
- *   what may stand in a user's id    <provider>:<subject>
- *   anything else                    <provider>~<SHA-256 of the subject>
+ *   subject                    account ID
+ *   a UUID                     the UUID itself, so that rows imported from the provider's database keep their owner
+ *   valid within a user ID     <provider>:<subject>
+ *   anything else              <provider>~<SHA-256 of the subject>
  *
- * No two subjects of one provider have the same id. The id alone opens nothing: the account must be of type OAuth, and
- * its data must name the issuer, {"issuer": "https://...", "subject": "..."}. */
+ * Different subjects of one provider always have different IDs. A matching ID alone grants no access: the account must
+ * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}. */
 #include "base/format.h"
 #include "oidc/internal.h"
 
 #include <openssl/sha.h>
 
-/* In lower case only: in upper case it would be another account, and yet equal in a UUID column. */
+/* Returns true for a lowercase UUID. Uppercase is excluded, because it would name a different account that compares
+ * equal in a UUID column. */
 static bool is_uuid(struct kl_slice s) {
     bool is = s.len == 36;
     for (size_t i = 0; is && i < s.len; i++) {
@@ -45,12 +46,13 @@ enum kl_rc kl_oidc__account_id(
     return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* The caller has shown a good token, and may learn why it opens nothing. */
+/* Rejects the account with a specific reason, which is safe to reveal because the client has presented a valid
+ * token. */
 static enum kl_rc refuse(const struct kl_oidc_identity *who, const char *why, struct kl_err *err) {
     return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account '%.*s' %s", KL_FMT(who->token.subject), why);
 }
 
-/* A token without `iat` counts as new. */
+/* Returns the token's issue time in microseconds, or the current time if the token has no `iat`. */
 static int64_t issued_us(const struct kl_oidc_identity *who) {
     return who->token.issued_s > 0 ? who->token.issued_s * KL_US_PER_SEC : kl_clock_wall_us();
 }
@@ -69,7 +71,7 @@ enum kl_rc kl_oidc_account(
     if (user.deleted_us != 0) {
         return refuse(who, "was dropped", err);
     }
-    /* An older leader would ignore the update, and every request would repeat it. */
+    /* A leader that runs an older version would ignore the email update, and every request would repeat it. */
     who->has_new_email = kl_format() >= KL_FORMAT_LIMITS && kl_email_is_newer(&user, who->token.email, issued_us(who));
     who->token.role = user.role;
     who->token.epoch = user.token_epoch;

@@ -1,18 +1,18 @@
-/* Logins by authorization code with PKCE (RFC 7636), for the console and kalam.
+/* Authorization code logins with PKCE (RFC 7636), used by the console and the kalam CLI.
  *
- * The client makes the verifier and the state, and keeps them. The server writes the provider's address and later
- * exchanges the code, so the client's secret stays here and the console talks to no other origin. The server keeps
- * nothing between the two steps: any server of a cluster can take the second.
+ * The client generates and stores the verifier and the state. The server builds the provider's login URL and later
+ * exchanges the code, so the client secret never leaves the server and the console contacts no other origin. The server
+ * holds no state between the two steps, so any node of a cluster can handle the second.
  *
- * The nonce is the challenge. An ID token is therefore good only together with its verifier, even from a provider that
- * ignores PKCE. On the threads of the provider's `logins`. */
+ * The challenge also serves as the nonce. An ID token is therefore valid only together with its verifier, even if the
+ * provider ignores PKCE. Jobs run in the provider's `logins` thread pool. */
 #include "oidc/internal.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
 
-#define CHALLENGE_TEXT 43 /* base64url of SHA-256; also the least length of a verifier */
-#define SAID_MAX 160      /* bytes of a provider's error that are passed on */
+#define CHALLENGE_TEXT 43 /* length of a SHA-256 digest in base64url; also the minimum length of a verifier */
+#define SAID_MAX 160      /* maximum bytes of a provider's error text that are forwarded to the client */
 
 static void put_field(struct kl_buf *out, const char *name, struct kl_slice value) {
     kl_buf_printf(out, "&%s=", name);
@@ -28,8 +28,9 @@ static enum kl_rc find_endpoints(struct kl_oidc_job *job, struct kl_oidc__discov
                      job->provider_->c.name);
 }
 
-/* ---- the address ---- */
+/* ---- login URL ---- */
 
+/* Builds the URL of the authorization request, and stores it in job->url. */
 static enum kl_rc write_address(struct kl_oidc_job *job) {
     struct kl_oidc__discovery d;
     struct kl_buf url = {0};
@@ -50,9 +51,10 @@ static enum kl_rc write_address(struct kl_oidc_job *job) {
     return job->url.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
 }
 
-/* ---- the code ---- */
+/* ---- code exchange ---- */
 
-/* RFC 6749, 2.3.1: both parts are percent-encoded first. With a NUL at its end. */
+/* Appends the NUL-terminated value of a Basic Authorization header. The client ID and secret are percent-encoded first
+ * (RFC 6749, section 2.3.1). */
 static void put_basic(struct kl_buf *out, const struct kl_oidc_provider *c) {
     struct kl_buf pair = {0};
     kl_percent_encode(&pair, kl_slice_str(c->client_id), "");
@@ -65,6 +67,8 @@ static void put_basic(struct kl_buf *out, const struct kl_oidc_provider *c) {
     kl_buf_deinit(&pair);
 }
 
+/* Sends the code to the provider's token endpoint. Returns KL_OK for a response with status 200 or 4xx. Otherwise, logs
+ * the failure and returns KL_E_OVERLOADED. */
 static enum kl_rc post_code(
     struct kl_oidc_job *job, const struct kl_oidc__discovery *d, int *ret_status, struct kl_buf *answer) {
     const struct kl_oidc__provider *p = job->provider_;
@@ -119,7 +123,7 @@ static bool is_nonce_of(struct kl_slice quoted_nonce, struct kl_slice verifier) 
     return !challenge.failed && kl_json_string_is(quoted_nonce, kl_buf_view(&challenge));
 }
 
-/* OpenID Connect Core, 3.1.3.7. */
+/* Validates the ID token and its nonce, as specified by OpenID Connect Core, section 3.1.3.7. */
 static enum kl_rc check_id_token(struct kl_oidc_job *job) {
     struct kl_oidc__provider *p = job->provider_;
     struct kl_oidc__jwt jwt;
@@ -133,6 +137,7 @@ static enum kl_rc check_id_token(struct kl_oidc_job *job) {
                : kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "The code is that of another login: begin again");
 }
 
+/* Exchanges the authorization code for an ID token, verifies the token, and sets job->identity. */
 static enum kl_rc exchange_code(struct kl_oidc_job *job) {
     struct kl_oidc__discovery d;
     struct kl_buf answer;
@@ -141,7 +146,7 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
         return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier has at least %d characters", CHALLENGE_TEXT);
     }
     KL_TRY(find_endpoints(job, &d));
-    /* One provider must not be handed the code of another: RFC 9207. */
+    /* Never send one provider's code to another provider (the mix-up attack of RFC 9207). */
     if (job->issuer.len > 0 ? !kl_oidc__is_issuer(job->issuer, job->provider_->issuer) : d.sends_issuer) {
         return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS,
             "The code did not come from provider %s: \"iss\" of the redirect must be its issuer",

@@ -1,4 +1,5 @@
-/* The document at <issuer>/.well-known/openid-configuration, and which addresses the server is willing to ask. */
+/* Parses the discovery document at <issuer>/.well-known/openid-configuration, and decides which URLs the server may
+ * request. */
 #include "oidc/internal.h"
 
 #define GOOGLE "accounts.google.com"
@@ -8,7 +9,7 @@ struct kl_slice kl_oidc__trim_issuer(struct kl_slice issuer) {
     return issuer;
 }
 
-/* Google leaves the scheme out of some of its tokens. */
+/* Google omits the scheme from the issuer in some of its tokens. */
 bool kl_oidc__is_issuer(struct kl_slice given, struct kl_slice issuer) {
     return kl_slice_eq(kl_oidc__trim_issuer(given), issuer) ||
            (kl_slice_eq_str(given, GOOGLE) && kl_slice_eq_str(issuer, "https://" GOOGLE));
@@ -27,7 +28,7 @@ bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer) {
                                    : kl_slice_starts_with(url, KL_S("https://")) && url.len > strlen("https://");
 }
 
-/* An address that is absent stays empty. */
+/* Validates the URL in member `name` and copies it to `ret`. Leaves `ret` unchanged if the member is absent. */
 static enum kl_rc read_url(struct kl_slice json, const char *name, struct kl_slice issuer, struct kl_arena *arena,
     char ret[KL_OIDC__URL_MAX], struct kl_err *err) {
     struct kl_slice url = kl_json_text(json, name, arena);
@@ -41,6 +42,7 @@ static enum kl_rc read_url(struct kl_slice json, const char *name, struct kl_sli
     return KL_OK;
 }
 
+/* Validates a discovery document, and extracts the endpoints and options into *d. */
 static enum kl_rc read_document(struct kl_slice json, struct kl_slice issuer, struct kl_arena *arena,
     struct kl_oidc__discovery *d, struct kl_err *err) {
     if (!kl_json_is_document(json)) {

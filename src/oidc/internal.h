@@ -1,4 +1,4 @@
-/* What the files of oidc share. Not for other folders. */
+/* Declarations shared by the files of oidc. Other directories must not include this header. */
 #ifndef KL_OIDC_INTERNAL_H
 #define KL_OIDC_INTERNAL_H
 
@@ -8,76 +8,90 @@
 
 #include <openssl/evp.h>
 
-#define KL_OIDC__TOKEN_MAX (8u << 10)      /* bytes */
-#define KL_OIDC__DOCUMENT_MAX (256u << 10) /* bytes of a provider's answer */
+#define KL_OIDC__TOKEN_MAX (8u << 10)      /* maximum size of a token, in bytes */
+#define KL_OIDC__DOCUMENT_MAX (256u << 10) /* maximum size of a provider's response, in bytes */
 #define KL_OIDC__URL_MAX 1024
-#define KL_OIDC__TIMEOUT_NS INT64_C(5000000000) /* for discovery and keys together; for the exchange of a code */
+/* Timeout for fetching the discovery document and the keys together, and for exchanging an authorization code. */
+#define KL_OIDC__TIMEOUT_NS INT64_C(5000000000)
 
-/* ---- keys.c: JSON Web Keys, and signatures. Pure ---- */
+/* ---- keys.c: JSON Web Keys and signatures (no I/O) ---- */
 struct kl_oidc__algorithm;
-const struct kl_oidc__algorithm *kl_oidc__algorithm(struct kl_slice quoted_name); /* NULL: none that is accepted */
+/* Returns the algorithm that a quoted JSON string names, or NULL if it is not supported. */
+const struct kl_oidc__algorithm *kl_oidc__algorithm(struct kl_slice quoted_name);
 
 struct kl_oidc__key {
-    uint8_t id[32];      /* SHA-256 of `kid`, or of nothing */
-    uint32_t algorithms; /* a bit for each that the key is good for */
+    uint8_t id[32];      /* SHA-256 of `kid`, or of the empty string if the key has none */
+    uint32_t algorithms; /* bit mask of the algorithms that the key can verify */
     EVP_PKEY *key;
 };
 struct kl_oidc__keys {
-    struct kl_oidc__key *at; /* owned; only KL_OIDC__DOCUMENT_MAX limits their number */
+    struct kl_oidc__key *at; /* owned array, whose length is limited only by KL_OIDC__DOCUMENT_MAX */
     size_t n, cap;
 };
-/* Keys that cannot be used are left out, so there may be none. */
+/* Parses a JSON Web Key Set. Skips unusable keys, so the result may be empty. The caller frees it with
+ * kl_oidc__keys_deinit. */
 enum kl_rc kl_oidc__keys_parse(struct kl_slice json, struct kl_oidc__keys *ret, struct kl_err *err);
+/* Frees the keys and leaves the set empty. */
 void kl_oidc__keys_deinit(struct kl_oidc__keys *keys);
+/* Returns true if every key in `some` is also in `all`, with the same ID and algorithms. */
 bool kl_oidc__keys_include(const struct kl_oidc__keys *all, const struct kl_oidc__keys *some);
-/* Borrowed; NULL: none. Without a kid, the only key that fits the algorithm. */
+/* Returns the key with this `kid` that supports the algorithm, or NULL. If `kid` is empty and exactly one key supports
+ * the algorithm, returns that key. The result is borrowed from `keys`. */
 EVP_PKEY *kl_oidc__keys_find(const struct kl_oidc__keys *keys, struct kl_slice kid, const struct kl_oidc__algorithm *a);
+/* Returns true if `signature` is a valid JWS signature of `text` for this key and algorithm. */
 bool kl_oidc__is_signed(
     EVP_PKEY *key, const struct kl_oidc__algorithm *a, struct kl_slice text, struct kl_slice signature);
 
-/* ---- discovery.c: addresses of a provider. Pure ---- */
+/* ---- discovery.c: a provider's endpoints (no I/O) ---- */
 struct kl_oidc__discovery {
-    char keys[KL_OIDC__URL_MAX], authorization[KL_OIDC__URL_MAX], token[KL_OIDC__URL_MAX]; /* the last two: or empty */
-    bool secret_in_form; /* it does not take the client's secret as Basic credentials */
-    bool sends_issuer;   /* in its redirects: RFC 9207 */
+    /* Endpoint URLs. `authorization` and `token` may be empty. */
+    char keys[KL_OIDC__URL_MAX], authorization[KL_OIDC__URL_MAX], token[KL_OIDC__URL_MAX];
+    bool secret_in_form; /* the client secret must be sent in the form, not as Basic credentials */
+    bool sends_issuer;   /* the provider's redirects include the `iss` parameter (RFC 9207) */
 };
-/* Without a slash at its end, which providers and people write or leave out. */
+/* Returns the issuer without its trailing slash, which providers and users write inconsistently. */
 struct kl_slice kl_oidc__trim_issuer(struct kl_slice issuer);
+/* Returns true if `candidate` identifies `issuer`, which must already be trimmed. */
 bool kl_oidc__is_issuer(struct kl_slice given, struct kl_slice issuer);
-/* HTTPS. Or loopback, when the issuer is there too: a provider elsewhere must not direct requests at this machine. */
+/* Returns true if the server may send requests to `url`. It must use HTTPS, or be a loopback URL when the issuer is one
+ * too. A remote provider must not be able to direct requests at this machine. */
 bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer);
+/* Parses a discovery document. Returns KL_E_INVALID_INPUT if it names another issuer, has no jwks_uri, or contains an
+ * unsafe URL. */
 enum kl_rc kl_oidc__discovery_parse(
     struct kl_slice json, struct kl_slice issuer, struct kl_oidc__discovery *ret, struct kl_err *err);
 
-/* ---- jwt.c: a token in its parts. Pure; nothing in it is verified ---- */
+/* ---- jwt.c: token parsing (no I/O and no verification) ---- */
 struct kl_oidc__jwt {
     const struct kl_oidc__algorithm *algorithm;
-    struct kl_slice kid, issuer, claims, signature; /* from the arena */
-    struct kl_slice text;                           /* what was signed; borrowed */
+    struct kl_slice kid, issuer, claims, signature; /* decoded parts, allocated from the arena */
+    struct kl_slice text; /* signed part of the token (header and payload); borrowed from the input */
 };
+/* Splits and decodes a compact JWT without verifying it. Returns KL_E_INVALID_CREDENTIALS if it is malformed, or if its
+ * algorithm or type is not supported. */
 enum kl_rc kl_oidc__jwt_parse(
     struct kl_slice jwt, struct kl_arena *arena, struct kl_oidc__jwt *ret, struct kl_err *err);
 
-/* ---- provider.c: what is known of a provider, and who fetches it ---- */
+/* ---- provider.c: cached provider data, and the thread that fetches it ---- */
 struct kl_oidc__provider {
     struct kl_oidc *oidc;
     struct kl_oidc_provider c;
-    struct kl_slice issuer; /* trimmed */
-    struct kl_mailbox jobs; /* for the thread */
-    struct kl_pool *logins; /* exchanges of codes, which must not hold up keys */
+    struct kl_slice issuer; /* configured issuer without a trailing slash */
+    struct kl_mailbox jobs; /* verification jobs for the provider's thread */
+    struct kl_pool *logins; /* runs authorization code logins, so that they do not delay key fetches */
     pthread_t thread;
     bool started;
 
-    pthread_mutex_t fetching; /* held during a fetch; taken before `lock` */
-    int64_t fetched_ns;       /* guarded by fetching: the last success */
-    int64_t tried_ns;         /* guarded by fetching: the end of the last fetch */
-    int64_t paid_until_ns;    /* guarded by fetching: see fetch_on_demand */
+    pthread_mutex_t fetching; /* held during a fetch; must be acquired before `lock` */
+    int64_t fetched_ns;       /* time of the last successful fetch; protected by `fetching` */
+    int64_t tried_ns;         /* time at which the last fetch ended; protected by `fetching` */
+    int64_t paid_until_ns;    /* rate limiter state of fetch_on_demand; protected by `fetching` */
 
-    pthread_mutex_t lock; /* leaf; what follows is changed under both locks */
+    pthread_mutex_t lock; /* leaf lock; the following fields are modified only under both locks */
     struct kl_oidc__keys keys;
-    struct kl_oidc__discovery discovery; /* zero until it was read */
-    bool current;                        /* the last fetch has succeeded */
-    bool failed;                         /* the last fetch has failed; neither: there was none */
+    struct kl_oidc__discovery discovery; /* zeroed until the discovery document has been fetched */
+    bool current;                        /* the last fetch succeeded */
+    bool failed;                         /* the last fetch failed; both flags are false before the first fetch */
 };
 struct kl_oidc {
     struct kl_oidc_options o;
@@ -86,28 +100,35 @@ struct kl_oidc {
     size_t n;
     struct kl_oidc__provider providers[];
 };
+/* Reports that the provider is unreachable, and returns KL_E_OVERLOADED. */
 enum kl_rc kl_oidc__unavailable(const struct kl_oidc__provider *p, struct kl_err *err);
-/* A reference to the token's key. */
+/* Looks up the token's key among the cached keys. The caller frees *ret with EVP_PKEY_free. If the key is unknown,
+ * returns KL_E_INVALID_CREDENTIALS, or KL_E_OVERLOADED unless the last fetch succeeded. */
 enum kl_rc kl_oidc__key_for(
     struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, EVP_PKEY **ret, struct kl_err *err);
-/* Both fetch what is missing, unless that was tried too often, and block meanwhile. */
+/* Fetches the provider's keys if the token's key is unknown and the rate limit allows it. Blocks during the fetch. */
 void kl_oidc__await_key(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt);
+/* Copies the provider's discovery data to *ret, fetching it first if it is missing and the rate limit allows it. Blocks
+ * during the fetch. Returns KL_E_OVERLOADED if the data is unavailable. */
 enum kl_rc kl_oidc__await_discovery(struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_err *err);
-/* A job ends with this code, whose text is in job->err. */
+/* Completes a job with result `rc`, and posts its callback to its event loop. Any error message must be in job->err. */
 void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc);
-/* The same when its queue has refused it. */
+/* Completes a job with an error if `posted`, the result of enqueuing it, is not KL_OK. */
 void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted);
 
 /* ---- account.c ---- */
+/* Derives the account ID of a provider's subject, and allocates it from `arena`. */
 enum kl_rc kl_oidc__account_id(
     const char *provider, struct kl_slice subject, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
 
 /* ---- token.c ---- */
-/* audience: one of them must be the token's. parties: when there are any, one must be its `azp`. */
+/* Expected claims. The token's audience must include one of `audience`. If `parties` is not empty, it must include the
+ * token's `azp`. */
 struct kl_oidc__expected {
     struct kl_oidc_names audience, parties;
     bool accepts_client_id; /* `client_id` replaces both claims in a token without `aud`, such as Amazon Cognito's */
 };
+/* Verifies the token's issuer, signature, audience, times and subject with the cached keys, and fills in *ret. */
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
     const struct kl_oidc__expected *expected, struct kl_arena *arena, struct kl_oidc_identity *ret, struct kl_err *err);
 

@@ -1,15 +1,15 @@
-/* A compact JWT (RFC 7519) in its parts. Anybody may have written it: the issuer and `kid` only choose among keys that
- * the configuration leads to. Keys and addresses in the header (jwk, jku, x5c, x5u) are never looked at. */
+/* Parses a compact JWT (RFC 7519). The token is untrusted: its issuer and `kid` only select among the keys of the
+ * configured providers. Keys and URLs in the header (jwk, jku, x5c, x5u) are ignored. */
 #include "oidc/internal.h"
 
-#define HS256_TEXT 43 /* characters of its signature; that of any public key is longer */
+#define HS256_TEXT 43 /* length of an encoded HS256 signature; all public-key signatures are longer */
 
 bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt) {
     const char *dot = o && jwt.len > 0 ? memrchr(jwt.ptr, '.', jwt.len) : NULL;
     return dot && jwt.ptr + jwt.len - (dot + 1) > HS256_TEXT;
 }
 
-/* ptr NULL: it is no base64. */
+/* Decodes one base64url part of a token into the arena. The result's `ptr` is NULL on failure. */
 static struct kl_slice decode_part(const char *from, const char *to, struct kl_arena *arena) {
     char room[KL_OIDC__TOKEN_MAX];
     struct kl_buf bytes = kl_buf_on(room, sizeof room);
@@ -17,7 +17,8 @@ static struct kl_slice decode_part(const char *from, const char *to, struct kl_a
     return ok ? kl_arena_dup(arena, kl_buf_view(&bytes)) : KL_SLICE_NONE;
 }
 
-/* Providers sign other things with the same keys: logout tokens, security events. */
+/* Returns true if the token is an ID token or an access token. Providers also sign logout tokens and security events
+ * with the same keys. */
 static bool is_for_logins(struct kl_slice header, struct kl_slice claims, struct kl_arena *arena) {
     struct kl_slice type = kl_json_text(header, "typ", arena);
     return !kl_json_member(claims, KL_S("events")).ptr &&

@@ -1,7 +1,7 @@
-/* A provider's public keys (RFC 7517), and the signatures made with them (RFC 7518, RFC 8037).
+/* Parses a provider's public keys (RFC 7517), and verifies signatures with them (RFC 7518, RFC 8037).
  *
- * The table has no algorithm with a shared secret, and not `none`. Each key is bound to the algorithms of its own type
- * and curve when it is read, so a token's header cannot make a key serve another one. */
+ * Shared-secret algorithms and `none` are not supported. When a key is parsed, it is bound to the algorithms of its own
+ * type and curve, so a token's header cannot cause it to be used with another algorithm. */
 #include "oidc/internal.h"
 
 #include <openssl/core_names.h>
@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 #define RSA_BITS_MIN 2048
-#define RSA_BITS_MAX 8192 /* with the exponent, it bounds the time that a signature takes on a loop */
+#define RSA_BITS_MAX 8192 /* together with the exponent limit, bounds the verification time on an event loop */
 #define EXPONENT_BYTES_MAX 4
 
 struct kl_oidc__algorithm {
@@ -45,7 +45,7 @@ const struct kl_oidc__algorithm *kl_oidc__algorithm(struct kl_slice quoted_name)
     return NULL;
 }
 
-/* ---- one key ---- */
+/* ---- individual keys ---- */
 
 static bool member_is(struct kl_slice jwk, const char *name, const char *value) {
     return kl_json_string_is(kl_json_member(jwk, kl_slice_str(name)), kl_slice_str(value));
@@ -59,7 +59,8 @@ static bool fits(struct kl_slice jwk, const struct kl_oidc__algorithm *a) {
            (!operations.ptr || kl_json_has(operations, KL_S("verify")));
 }
 
-/* Appends the bytes of a member, and returns how many; 0: there are none. */
+/* Decodes a base64url member of the key and appends it to `out`. Returns the number of bytes, or 0 if the member is
+ * missing or invalid. */
 static size_t decode_member(struct kl_slice jwk, const char *name, struct kl_arena *arena, struct kl_buf *out) {
     size_t before = out->len;
     return kl_base64_decode(out, kl_json_text(jwk, name, arena), true) && !out->failed ? out->len - before : 0;
@@ -81,6 +82,7 @@ static BIGNUM *decode_number(struct kl_slice jwk, const char *name, struct kl_ar
     return decode_member(jwk, name, arena, &bytes) ? BN_bin2bn((unsigned char *)room, (int)bytes.len, NULL) : NULL;
 }
 
+/* Builds an RSA public key from a JWK. Returns NULL if the modulus or the exponent is invalid or outside the limits. */
 static EVP_PKEY *rsa_key(struct kl_slice jwk, struct kl_arena *arena) {
     BIGNUM *n = decode_number(jwk, "n", arena), *e = decode_number(jwk, "e", arena);
     OSSL_PARAM_BLD *builder = OSSL_PARAM_BLD_new();
@@ -98,7 +100,7 @@ static EVP_PKEY *rsa_key(struct kl_slice jwk, struct kl_arena *arena) {
     return key;
 }
 
-/* OpenSSL refuses a point that is not on its curve. */
+/* Builds an EC or Ed25519 public key from a JWK, or returns NULL. OpenSSL rejects a point that is not on its curve. */
 static EVP_PKEY *curve_key(struct kl_slice jwk, const struct kl_oidc__algorithm *a, struct kl_arena *arena) {
     char room[128];
     struct kl_buf point = kl_buf_on(room, sizeof room);
@@ -137,7 +139,7 @@ static bool read_key(struct kl_slice jwk, struct kl_arena *arena, struct kl_oidc
     return ret->key != NULL;
 }
 
-/* ---- all of them ---- */
+/* ---- key sets ---- */
 
 enum kl_rc kl_oidc__keys_parse(struct kl_slice json, struct kl_oidc__keys *ret, struct kl_err *err) {
     struct kl_json_walk walk;
@@ -204,7 +206,8 @@ EVP_PKEY *kl_oidc__keys_find(
 
 /* ---- signatures ---- */
 
-/* A token has r and s side by side, and OpenSSL wants them in DER. Returns the length; 0: they are no such pair. */
+/* Converts an ECDSA signature from the JWS format (r followed by s) to DER, which OpenSSL requires. Returns the length,
+ * or 0 on failure. The caller frees *ret with OPENSSL_free. */
 static size_t encode_der(struct kl_slice pair, size_t half, unsigned char **ret) {
     if (pair.len != 2 * half) {
         return 0;
@@ -241,6 +244,6 @@ bool kl_oidc__is_signed(
                    (const unsigned char *)text.ptr, text.len) == 1;
     EVP_MD_CTX_free(ctx);
     OPENSSL_free(der);
-    ERR_clear_error(); /* the next TLS call of this thread would take them for its own */
+    ERR_clear_error(); /* otherwise, the next TLS call on this thread would report these errors */
     return ok;
 }

@@ -1,9 +1,10 @@
-/* OpenID Connect: tokens that identity providers have signed, and logins by authorization code.
+/* OpenID Connect: verifies tokens that identity providers have signed, and implements authorization code logins.
  *
- * Each provider has a thread that fetches its discovery document and keys. Verifying never waits for it. Any thread.
+ * Each provider has a thread that fetches its discovery document and keys. kl_oidc_verify never waits for that thread.
+ * The functions may be called from any thread.
  *
- * Errors: KL_E_INVALID_CREDENTIALS and KL_E_TOKEN_EXPIRED are about the token or code. KL_E_OVERLOADED says that the
- * provider cannot be asked now, and that the same request may succeed later. */
+ * Errors: KL_E_INVALID_CREDENTIALS and KL_E_TOKEN_EXPIRED mean that the token or code was rejected. KL_E_OVERLOADED
+ * means that the provider is currently unavailable, and that the same request may succeed later. */
 #ifndef KL_OIDC_H
 #define KL_OIDC_H
 
@@ -16,59 +17,69 @@ struct kl_oidc_names {
     const char *const *items;
     size_t count;
 };
-/* As in api/config.def. Texts are never NULL, and are borrowed until kl_oidc_free. */
+/* Settings of a provider, as documented in api/config.def. Strings are never NULL, and are borrowed until
+ * kl_oidc_free. */
 struct kl_oidc_provider {
     const char *name, *issuer, *jwks_uri, *client_id, *client_secret;
     struct kl_oidc_names audience, authorized_parties;
 };
 struct kl_oidc_options {
-    const struct kl_oidc_provider *providers; /* copied */
+    const struct kl_oidc_provider *providers; /* kl_oidc_new copies this array */
     size_t n_providers;
     int64_t key_refresh_s;
-    struct kl_tokens *tokens; /* touched when a key is withdrawn, so that no cache keeps what it has signed */
+    /* Notified with kl_tokens_touch when a key is withdrawn, so that caches drop the tokens signed with that key. */
+    struct kl_tokens *tokens;
 };
 struct kl_oidc;
-/* Checks the providers' settings, and begins to fetch their keys. A provider that is down is no error. */
+/* Validates the providers' settings and starts fetching their keys. An unreachable provider is not an error. The caller
+ * frees *ret with kl_oidc_free. */
 enum kl_rc kl_oidc_new(const struct kl_oidc_options *o, struct kl_oidc **ret, struct kl_err *err);
-/* Finishes every job, at once, and takes no more. While the jobs' loops still run. Both accept NULL. */
+/* Completes all pending jobs promptly and rejects new ones. Call it while the jobs' event loops are still running.
+ * Accepts NULL. */
 void kl_oidc_stop(struct kl_oidc *o);
+/* Stops the provider threads if necessary, and frees `o`. Accepts NULL. */
 void kl_oidc_free(struct kl_oidc *o);
-/* The provider at that place, in the order of the options; NULL past the last. */
+/* Returns the provider at `index` in configuration order, or NULL if `index` is out of range. */
 const struct kl_oidc_provider *kl_oidc_provider_at(const struct kl_oidc *o, size_t index);
 
 /* ---- tokens (token.c) ---- */
-/* Whether its form is that of a provider's token. Those of kl_tokens never have it. o may be NULL: false. */
+/* Returns true if the token's signature is long enough to come from a provider, which is never the case for tokens that
+ * kl_tokens issues. Returns false if `o` is NULL. */
 bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt);
 
-/* Whom a provider vouches for. Texts are from the arena. */
+/* An identity that a provider has authenticated. Its strings are allocated from the caller's arena. */
 struct kl_oidc_identity {
     struct kl_slice issuer, subject, claims;
-    /* subject: the id of the account; email: in lower case, unless it is unverified; session: a digest of the token.
-     * The role and epoch are set by kl_oidc_account. */
+    /* `subject` is the account ID. `email` is in lowercase, and is empty if it is unverified. `session` is a digest of
+     * the token. kl_oidc_account sets the role and epoch. */
     struct kl_token_claims token;
-    bool has_new_email; /* set by kl_oidc_account: the account's address is older than the token's, and differs */
+    bool has_new_email; /* set by kl_oidc_account if the token has a newer email address than the account */
 };
-/* Signature, issuer, audience and times, with the keys that are known now. Reads no account. */
+/* Verifies the token's signature, issuer, audience and times with the cached keys, and fills in *ret. Does not look up
+ * the account. */
 enum kl_rc kl_oidc_verify(
     struct kl_oidc *o, struct kl_slice jwt, struct kl_arena *arena, struct kl_oidc_identity *ret, struct kl_err *err);
 
 /* ---- accounts (account.c) ---- */
-/* The account must exist, belong to the identity's issuer, and not be dropped; the token must not be logged out. */
+/* Looks up the identity's account, and adds its role and epoch to the identity. Returns KL_E_INVALID_CREDENTIALS if the
+ * account is missing, was dropped or belongs to another issuer, or if the token was logged out. */
 enum kl_rc kl_oidc_account(
     struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err);
-/* The record of an account that is made at first sight. Its only time is updated_us: when the token was issued. */
+/* Builds the record of an account that is created on first login. The only timestamp that it sets is updated_us, which
+ * is the token's issue time. */
 enum kl_rc kl_oidc_new_account(
     const struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
 
-/* ---- what waits for a provider (provider.c, code.c) ---- */
+/* ---- asynchronous jobs, which may wait for a provider (provider.c, code.c) ---- */
 struct kl_oidc_job {
-    struct kl_task done; /* posted to `loop` at the end, whatever the outcome */
+    struct kl_task done; /* posted to `loop` when the job completes, successfully or not */
     struct kl_loop *loop;
-    struct kl_arena *arena; /* nobody else uses it meanwhile */
+    struct kl_arena *arena; /* the job has exclusive use of this arena until it completes */
     struct kl_slice token;
-    /* Of a login by code; the challenge is that of PKCE with S256. `issuer` is the parameter iss of the redirect. */
+    /* Inputs of an authorization code login. `challenge` is a PKCE S256 challenge, and `issuer` is the `iss` parameter
+     * of the redirect. */
     struct kl_slice provider, redirect_uri, state, challenge, code, verifier, issuer;
-    /* out */
+    /* Results, valid when `done` runs. */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_oidc_identity who;
@@ -77,11 +88,13 @@ struct kl_oidc_job {
     struct kl_task task_;
     struct kl_oidc__provider *provider_;
 };
-/* kl_oidc_verify of `token` into `who`. When its key is not known, the keys are fetched first, at a bounded rate. */
+/* Verifies job->token like kl_oidc_verify, and sets job->identity. If the token's key is unknown, fetches the
+ * provider's keys first, subject to a rate limit. */
 void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job);
-/* provider, redirect_uri, state, challenge -> the `url` at which a person logs in. */
+/* Sets job->url to the provider's login URL. Reads the job's provider, redirect_uri, state and challenge. */
 void kl_oidc_authorize(struct kl_oidc *o, struct kl_oidc_job *job);
-/* provider, redirect_uri, code, verifier, issuer -> `who` has logged in there. */
+/* Exchanges an authorization code for an ID token, verifies it, and sets job->identity. Reads the job's provider,
+ * redirect_uri, code, verifier and issuer. */
 void kl_oidc_exchange(struct kl_oidc *o, struct kl_oidc_job *job);
 
 #endif

@@ -1,10 +1,11 @@
-/* What is known of each provider, and the thread that keeps it current.
+/* Caches each provider's discovery document and keys, and runs the thread that refreshes them.
  *
- * The thread fetches the discovery document and the keys at the start and then every oauth.key_refresh_secs; after a
- * failure sooner. Between these it runs the jobs of tokens whose key is not known. Such a token causes a fetch too,
- * since the provider may have a new key, but anybody can send one: so these fetches are rationed.
+ * The thread fetches both at startup and then every oauth.key_refresh_secs, or sooner after a failure. In between, it
+ * verifies tokens whose key is unknown. Such a token also triggers a fetch, because the provider may have a new key.
+ * These fetches are rate-limited, because any client can send such a token.
  *
- * While a provider is down its last keys stay good, for a day. A provider that hangs holds up its own thread alone. */
+ * While a provider is down, its cached keys remain valid for one day. An unresponsive provider blocks only its own
+ * thread. */
 #include "oidc/internal.h"
 
 #include <stdlib.h>
@@ -13,7 +14,7 @@
 #define SECOND_NS INT64_C(1000000000)
 #define RETRY_S 10
 #define KEYS_LAST_S 86400
-#define DEMAND_EVERY_S 10 /* fetches on demand: one in this time, after a burst */
+#define DEMAND_EVERY_S 10 /* on-demand fetches are limited to one per this interval, after an initial burst */
 #define DEMAND_BURST 3
 #define JOBS_MAX 4096
 #define LOGIN_THREADS 4
@@ -43,7 +44,8 @@ static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_
     return rc;
 }
 
-/* With a jwks_uri of its own, a provider's discovery document is needed only for logins by code. */
+/* Fetches the discovery document and the keys. If jwks_uri is configured, the discovery document is fetched only if the
+ * provider has a client_id, for authorization code logins. */
 static enum kl_rc fetch_documents(
     struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_oidc__keys *ret_keys, struct kl_err *err) {
     int64_t deadline_ns = kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS;
@@ -63,7 +65,7 @@ static enum kl_rc fetch_documents(
     return rc;
 }
 
-/* The log has a line when something changes, not one for each fetch. */
+/* Logs the result of a fetch, but only if it differs from the previous result. */
 static void log_outcome(
     const struct kl_oidc__provider *p, enum kl_rc rc, const struct kl_oidc__keys *keys, const struct kl_err *err) {
     if (rc != KL_OK && rc != KL_E_CANCELLED && !p->failed) {
@@ -76,7 +78,8 @@ static void log_outcome(
     }
 }
 
-/* Under p->fetching, so nobody else changes what is read here without p->lock. */
+/* Fetches the provider's data and updates the cache. The caller must hold p->fetching, which excludes other writers, so
+ * the cached fields can be read without p->lock. */
 static void fetch(struct kl_oidc__provider *p) {
     struct kl_oidc__discovery discovery = {0};
     struct kl_oidc__keys keys = {0};
@@ -103,7 +106,8 @@ static void fetch(struct kl_oidc__provider *p) {
     }
 }
 
-/* Under p->fetching. Jobs that have waited for a fetch that failed do not wait for another. */
+/* Fetches the provider's data unless the rate limit is exceeded or a fetch has just failed, so that jobs that waited
+ * for the failed fetch do not wait for another. The caller must hold p->fetching. */
 static void fetch_on_demand(struct kl_oidc__provider *p) {
     const int64_t every_ns = DEMAND_EVERY_S * SECOND_NS, now = kl_clock_mono_ns();
     if (p->paid_until_ns - now > (DEMAND_BURST - 1) * every_ns || (p->failed && now - p->tried_ns < SECOND_NS)) {
@@ -113,7 +117,7 @@ static void fetch_on_demand(struct kl_oidc__provider *p) {
     p->paid_until_ns = KL_MAX(p->paid_until_ns, p->tried_ns) + every_ns;
 }
 
-/* ---- what is known ---- */
+/* ---- access to cached data ---- */
 
 enum kl_rc kl_oidc__unavailable(const struct kl_oidc__provider *p, struct kl_err *err) {
     return kl_fail(
@@ -161,7 +165,7 @@ enum kl_rc kl_oidc__await_discovery(struct kl_oidc__provider *p, struct kl_oidc_
     return copy_discovery(p, ret) ? KL_OK : kl_oidc__unavailable(p, err);
 }
 
-/* ---- jobs, and the thread ---- */
+/* ---- jobs and the provider thread ---- */
 
 void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc) {
     job->rc = rc;
@@ -177,7 +181,7 @@ void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted) {
     }
 }
 
-/* Returns when the next one is due. */
+/* Fetches the provider's keys, and returns the monotonic time of the next refresh in milliseconds. */
 static int64_t refresh_keys(struct kl_oidc__provider *p) {
     pthread_mutex_lock(&p->fetching);
     fetch(p);
@@ -186,6 +190,7 @@ static int64_t refresh_keys(struct kl_oidc__provider *p) {
     return kl_clock_mono_ms() + wait_s * 1000;
 }
 
+/* Runs the provider's thread, which refreshes the keys periodically and executes jobs until the mailbox is closed. */
 static void *run_provider(void *arg) {
     struct kl_oidc__provider *p = arg;
     int64_t due_ms = 0;
@@ -205,13 +210,14 @@ static void *run_provider(void *arg) {
     }
 }
 
-/* ---- life ---- */
+/* ---- startup and shutdown ---- */
 
 static enum kl_rc refuse_setting(
     const struct kl_oidc_provider *c, const char *key, const char *why, struct kl_err *err) {
     return kl_fail(err, KL_E_INVALID_INPUT, "oauth.providers.%s.%s %s", c->name, key, why);
 }
 
+/* Validates the settings of the provider at `index`, and checks that no earlier provider has the same issuer. */
 static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, struct kl_err *err) {
     static const char not_safe[] = "must be an https:// address; http:// will do for localhost alone";
     const struct kl_oidc_provider *c = &o->providers[index];
@@ -219,7 +225,7 @@ static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, 
     if (!kl_oidc__is_safe_url(issuer, issuer) || strchr(c->issuer, '?')) {
         return refuse_setting(c, "issuer", not_safe, err);
     }
-    /* The configuration may name this machine for any issuer. */
+    /* A configured jwks_uri may be a loopback URL, even if the issuer is remote. */
     if (c->jwks_uri[0] && !kl_oidc__is_safe_url(kl_slice_str(c->jwks_uri), kl_slice_str(c->jwks_uri))) {
         return refuse_setting(c, "jwks_uri", not_safe, err);
     }

@@ -1,12 +1,13 @@
-/* Whether a provider's token is good: its signature first, then audience, times and subject.
+/* Verifies a provider's token: first the signature, and then the audience, times and subject.
  *
- * Once the signature holds, an error says which claim is wrong and which setting it was compared with. A token is known
- * by a digest of what was signed, not of its signature: one text can have several good signatures. */
+ * After the signature is verified, errors name the invalid claim and the setting that it was compared with. A token is
+ * identified by a digest of its signed part rather than of its signature, because the same content can have several
+ * valid signatures. */
 #include "oidc/internal.h"
 
 #include <openssl/sha.h>
 
-#define LEEWAY_S 60 /* clocks of different machines */
+#define LEEWAY_S 60 /* allowed clock skew between the provider and this server */
 #define SUBJECT_MAX 255
 #define SECONDS_MAX 1e12
 
@@ -18,7 +19,7 @@ static enum kl_rc check_signature(struct kl_oidc__provider *p, const struct kl_o
     return is_signed ? KL_OK : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
 }
 
-/* A claim is one text, or a list of them. */
+/* Returns true if the claim, which is a string or an array of strings, contains one of `names`. */
 static bool names_one_of(struct kl_slice claims, const char *claim, struct kl_oidc_names names) {
     struct kl_slice value = kl_json_member(claims, kl_slice_str(claim));
     for (size_t i = 0; i < names.count && kl_json_kind(value) != KL_JSON_OBJECT; i++) {
@@ -50,7 +51,7 @@ static enum kl_rc check_audience(const struct kl_oidc__provider *p, struct kl_sl
     return KL_OK;
 }
 
-/* 0 when it is absent; -1 when it is no time. */
+/* Returns a time claim in seconds since 1970, 0 if the claim is absent, or -1 if it is not a valid time. */
 static int64_t seconds_of(struct kl_slice claims, const char *name) {
     struct kl_slice number = kl_json_member(claims, kl_slice_str(name));
     double seconds;
@@ -74,7 +75,8 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *to
     return token->expires_s + LEEWAY_S < now ? kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired") : KL_OK;
 }
 
-/* Some providers do not say whether it is verified, and some say it as a text. */
+/* Returns the token's email address, or KL_SLICE_NONE if it is invalid or unverified. Some providers omit
+ * `email_verified`, which counts as verified, and some send it as a string. */
 static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) {
     struct kl_slice email = kl_json_text(claims, "email", arena);
     return kl_claims_email_is_verified(claims) && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email
@@ -94,7 +96,7 @@ static enum kl_rc replace_email(
         }
     }
     if (email.len > 0) {
-        kl_buf_puts(&kept, ",\"email\":"); /* `sub` precedes it */
+        kl_buf_puts(&kept, ",\"email\":"); /* the comma is safe, because `sub` is always present */
         kl_json_str(&kept, email);
     }
     kl_buf_putc(&kept, '}');
@@ -178,7 +180,7 @@ enum kl_rc kl_oidc_verify(
     return verify_bearer(p, &jwt, arena, ret, err);
 }
 
-/* On the provider's thread. */
+/* Verifies a token whose key was unknown, after fetching the keys if necessary. Runs on the provider's thread. */
 static void verify_with_new_keys(struct kl_task *t) {
     struct kl_oidc_job *job = KL_CONTAINER_OF(t, struct kl_oidc_job, task_);
     struct kl_oidc__jwt jwt;
@@ -190,7 +192,7 @@ static void verify_with_new_keys(struct kl_task *t) {
     kl_oidc__finish(job, rc);
 }
 
-/* A token whose key is known does not queue behind a fetch. */
+/* A token with a known key is verified immediately, so that it does not queue behind a fetch. */
 void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job) {
     struct kl_oidc__jwt jwt;
     EVP_PKEY *key;
