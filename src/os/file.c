@@ -1,5 +1,5 @@
-/* Files whole, folders, locks. Everything here blocks: not for loop threads, but at start, shutdown
- * and in background pools. Messages name the path and the system's reason. Any thread. */
+/* Whole-file reads and writes, directories and lock files. All functions block, so they are for startup, shutdown and
+ * background pools, not for event loops. Error messages include the path and the system's error text. Any thread. */
 #include "os/os.h"
 
 #include <errno.h>
@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #define READ_STEP ((size_t)64 << 10)
-#define OPEN_FOLDERS 16 /* descriptors that a recursive removal may hold */
+#define OPEN_FOLDERS 16 /* maximum number of descriptors that a recursive removal keeps open */
 
 static enum kl_rc io_failed(struct kl_err *err, const char *doing, const char *path) {
     int code = errno;
@@ -23,6 +23,8 @@ static enum kl_rc io_failed(struct kl_err *err, const char *doing, const char *p
 
 /* ---- reading ---- */
 
+/* Appends everything that can be read from fd to `out`. Returns KL_E_TOO_LARGE if that exceeds `max` or the buffer's
+ * limit. */
 static enum kl_rc read_all(int fd, const char *path, size_t max, struct kl_buf *out, struct kl_err *err) {
     char step[READ_STEP];
     size_t total = 0;
@@ -62,7 +64,7 @@ enum kl_rc kl_file_read(const char *path, size_t max_bytes, struct kl_buf *out, 
 
 /* ---- writing ---- */
 
-/* The folder that holds path; to be freed. */
+/* Returns the parent directory of `path`. The caller frees it. */
 static char *parent_of(const char *path) {
     size_t len = strlen(path);
     while (len > 1 && path[len - 1] == '/') {
@@ -87,7 +89,7 @@ enum kl_rc kl_file_sync_name(const char *path, struct kl_err *err) {
     int code = errno;
     close(fd);
     errno = code;
-    /* some file systems keep names durable by themselves and do not know fsync of a folder */
+    /* Some file systems make directory entries durable without fsync, and reject it with EINVAL. */
     return rc == 0 || code == EINVAL ? KL_OK : io_failed(err, "sync", parent);
 }
 
@@ -105,8 +107,8 @@ static int write_all(int fd, struct kl_slice content) {
     return 0;
 }
 
-/* Contents and mode are on disk when it returns KL_OK. The mode is set apart from open() to be free
- * of the umask. */
+/* Creates a file, and returns KL_OK once its contents and mode are on disk. The mode is set with fchmod() so that the
+ * umask does not affect it. */
 static enum kl_rc write_synced(const char *path, struct kl_slice content, unsigned mode, struct kl_err *err) {
     int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0) {
@@ -140,7 +142,7 @@ enum kl_rc kl_file_write_atomic(const char *path, struct kl_slice content, unsig
     return kl_file_sync_name(path, err);
 }
 
-/* ---- folders ---- */
+/* ---- directories ---- */
 
 static enum kl_rc make_one(const char *path, unsigned mode, struct kl_err *err) {
     if (mkdir(path, mode) == 0) {
@@ -181,7 +183,7 @@ static int remove_one(const char *path, const struct stat *st, int type, struct 
 
 enum kl_rc kl_dir_remove(const char *path) {
     if (!*path || strspn(path, "/") == strlen(path)) {
-        return KL_E_INVALID_INPUT; /* nobody means the root */
+        return KL_E_INVALID_INPUT; /* never remove the root directory */
     }
     if (nftw(path, remove_one, OPEN_FOLDERS, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT) {
         return KL_E_IO;
@@ -196,9 +198,9 @@ bool kl_path_exists(const char *path) {
 
 /* ---- lock ---- */
 
-/* flock() belongs to the open file, so a second open in the same process conflicts too, and the
- * kernel lets go of it however the process ends. The file stays: removing it would let two
- * processes lock two files of one name. */
+/* Uses flock(), which belongs to the open file description. A second open in the same process therefore conflicts too,
+ * and the kernel releases the lock however the process exits. The file is never deleted, because two processes could
+ * then lock two different files with the same name. */
 enum kl_rc kl_file_lock(const char *path, int *ret_fd, struct kl_err *err) {
     int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0) {

@@ -1,46 +1,53 @@
-/* Shared inside os/ only. */
+/* Declarations that are private to os/. */
 #ifndef KL_OS_INTERNAL_H
 #define KL_OS_INTERNAL_H
 
 #include "os/os.h"
 
-/* kl_thread_start for a thread that runs no statements. */
+/* Starts a thread like kl_thread_start, but with the default stack size, for threads that run no statements. */
 int kl_os__thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg);
-/* Like kl_thread_start, for the many threads of loops and pools. kl_os__thread_join frees *ret_stack. */
+/* Starts a thread like kl_thread_start, but on a separately mapped stack. Used for the many threads of event loops and
+ * pools. kl_os__thread_join frees *ret_stack. */
 int kl_os__thread_start_on_stack(pthread_t *ret_thread, void **ret_stack, void *(*main)(void *), void *arg);
+/* Waits for a thread to exit, and unmaps its stack unless `stack` is NULL. */
 void kl_os__thread_join(pthread_t thread, void *stack);
-/* Returns the size of the stacks of these threads, which do not count towards RLIMIT_DATA. Any thread. */
+/* Returns the total size of the separately mapped stacks, which do not count toward RLIMIT_DATA. Any thread. */
 uint64_t kl_os__stack_bytes(void);
 
-/* The calling thread, for the other. */
+/* Returns the kernel's ID of the calling thread, for use with kl_os__thread_lower_priority. */
 pid_t kl_os__thread_id(void);
-/* kl_thread_lower for another thread of this process. */
+/* Lowers the priority of the thread `id` of this process by `levels` nice levels. Returns false on failure. */
 bool kl_os__thread_lower(pid_t id, int levels);
 
-/* ---- turns.c ---- */
+/* ---- fair_queue.c ---- */
 
-/* Tasks of many owners who take turns: whoever has one waiting gets the next after all others had theirs, however many
- * he has. An owner is a line, found by a hash: two may share one, which costs them half of their turns and nothing
- * else. Without threads or locks: the pool has those. */
+/* A fair queue schedules tasks round-robin among their owners, regardless of how many tasks each owner has queued. The
+ * tasks of an owner wait in a lane, which is chosen by a hash. Two owners may share a lane, which only halves the
+ * throughput that each of them gets. The queue has no threads or locks; the pool provides those. */
 struct kl_os__line {
     struct kl_task *head, *tail;
-    struct kl_os__line *next; /* of those with tasks */
-    unsigned running;         /* tasks that were taken and have not ended */
+    struct kl_os__line *next; /* next lane that has queued tasks */
+    unsigned running;         /* number of tasks that were dequeued and have not finished */
 };
 struct kl_os__turns {
-    struct kl_os__line *lines; /* the first: tasks that are nobody's */
+    struct kl_os__line *lines; /* array of all lanes; the first holds the tasks that have no owner */
     struct kl_os__line *first, *last;
     size_t count;
-    unsigned share; /* most tasks of one owner that run at once; 0: any number */
+    unsigned share; /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
 };
+/* Initializes an empty queue that runs at most `share` tasks per owner concurrently (0 means no limit). */
 void kl_os__turns_init(struct kl_os__turns *q, unsigned share);
+/* Frees the lanes of the queue. Queued tasks are not run. */
 void kl_os__turns_deinit(struct kl_os__turns *q);
-/* turn: what `t` is part of, or NULL. */
+/* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
 void kl_os__turns_put(struct kl_os__turns *q, struct kl_task *t, const struct kl_turn *turn);
-/* The next task of somebody who runs fewer than his share; NULL: there is none. ret_line: for the end. */
+/* Dequeues the next task of an owner that is below its concurrency limit, or returns NULL. When the task has finished,
+ * pass *ret_lane to kl_os__fair_queue_done. */
 struct kl_task *kl_os__turns_take(struct kl_os__turns *q, struct kl_os__line **ret_line);
-/* One whose time is over while it waited, whoever's it is. */
+/* Dequeues a task that is first in its lane and past its deadline, ignoring the concurrency limit. Returns NULL if
+ * there is none. */
 struct kl_task *kl_os__turns_take_late(struct kl_os__turns *q, int64_t now_ns, struct kl_os__line **ret_line);
+/* Records that a task that was dequeued from this lane has finished. */
 static inline void kl_os__turns_end(struct kl_os__line *l) { l->running--; }
 
 #endif

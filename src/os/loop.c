@@ -1,20 +1,20 @@
-/* Loop: a libuv loop whose thread drains a mailbox.
+/* The event loop: a libuv loop whose thread drains a mailbox.
  *
- * A post to an empty mailbox writes to an eventfd, which the loop polls like a socket; the callback
- * takes everything that is there and runs it. What those tasks post comes in the next turn, so that
- * tasks which post tasks cannot starve the sockets. A uv_async would do the same, but its receiver
- * spins until the sender's write has returned, and that takes as long as waking the receiver did.
+ * A post to an empty mailbox writes to an eventfd, which the loop polls like a socket. The callback takes all queued
+ * tasks and runs them. Tasks that they post run in the next iteration, so a chain of tasks cannot starve the sockets.
+ * uv_async would work too, but its receiver spins until the sender's write has returned, which takes as long as waking
+ * the receiver.
  *
- * new -> running (start, or run_here) -> stopped (stop) -> joined -> freed. Tasks posted before
- * kl_loop_stop() run; those that come after the thread has ended never do, and what they are
- * embedded in stays with its owner.
+ * Life cycle: new -> running (start or run_here) -> stopped (stop) -> joined -> freed. Tasks that are posted before
+ * kl_loop_stop() run. Tasks that are posted after the thread has exited never run, and their owners remain responsible
+ * for the objects that contain them.
  *
- * A poster touches the loop once more after the loop may have run its task: it still has to write to
- * the eventfd. `posting` counts such posters, and kl_loop_free() waits until there is none, so the
- * last completion of a shutdown cannot hit freed memory.
+ * A sender still has to write to the eventfd at a time when the loop may already have run its task. `posting` counts
+ * such senders, and kl_loop_free() waits until there are none, so the last completion of a shutdown cannot access freed
+ * memory.
  *
- * kl_loop_free() closes handles that were left open, without their close callbacks: their owners
- * close them first. */
+ * kl_loop_free() closes any remaining handles without calling their close callbacks, so owners must close their handles
+ * first. */
 #include "os/internal.h"
 
 #include <sched.h>
@@ -25,17 +25,17 @@
 #include <uv.h>
 
 struct kl_loop {
-    uv_loop_t uv;            /* loop thread */
-    int wake_fd;             /* any thread may write */
-    uv_poll_t poll;          /* loop thread: of wake_fd */
-    uv_timer_t timer;        /* loop thread: runs while something is delayed */
-    struct kl_task *delayed; /* loop thread: by due time */
+    uv_loop_t uv;            /* used only on the loop's thread */
+    int wake_fd;             /* eventfd that wakes the loop; any thread may write to it */
+    uv_poll_t poll;          /* polls wake_fd; loop thread only */
+    uv_timer_t timer;        /* active while there are delayed tasks; loop thread only */
+    struct kl_task *delayed; /* delayed tasks, sorted by due time; loop thread only */
     struct kl_mailbox box;
     unsigned index; /* constant */
     _Atomic bool stopping;
-    _Atomic unsigned posting; /* posters between their post and their last touch */
-    bool started;             /* owner */
-    pthread_t thread;         /* owner */
+    _Atomic unsigned posting; /* number of threads that are posting and may still access the loop */
+    bool started;             /* used only by the thread that owns the loop object */
+    pthread_t thread;         /* used only by the thread that owns the loop object */
     void *stack;
 };
 
@@ -44,7 +44,7 @@ static _Thread_local struct kl_loop *current;
 static void run_all(struct kl_loop *l) {
     struct kl_task *t = kl_mailbox_take(&l->box, SIZE_MAX);
     while (t) {
-        struct kl_task *next = t->next; /* the task belongs to its receiver once it runs */
+        struct kl_task *next = t->next; /* read first, because running the task may free or repost it */
         t->run(t);
         t = next;
     }
@@ -53,8 +53,9 @@ static void run_all(struct kl_loop *l) {
 static void on_wake(uv_poll_t *poll, int status, int events) {
     struct kl_loop *l = poll->data;
     eventfd_t n;
-    eventfd_read(l->wake_fd, &n);              /* before the take: a later post wakes again */
-    bool stopping = atomic_load(&l->stopping); /* before the take: what was posted before the stop runs */
+    eventfd_read(l->wake_fd, &n); /* reset before taking the tasks, so that a later post wakes the loop again */
+    /* read before taking the tasks, so that everything posted before the stop runs */
+    bool stopping = atomic_load(&l->stopping);
     run_all(l);
     if (stopping) {
         uv_stop(&l->uv);
@@ -74,7 +75,7 @@ static void on_timer(uv_timer_t *timer) {
     struct kl_loop *l = timer->data;
     struct kl_delayed *d;
     while ((d = first_delayed(l)) && d->due_ms <= (int64_t)uv_now(&l->uv)) {
-        l->delayed = d->task.next; /* the task belongs to its receiver once it runs */
+        l->delayed = d->task.next; /* unlink first, because running the task may free or repost it */
         d->task.run(&d->task);
     }
     if (d) {
@@ -120,7 +121,7 @@ struct kl_loop *kl_loop_new(unsigned index) {
         free(l);
         return NULL;
     }
-    uv_poll_start(&l->poll, UV_READABLE, on_wake); /* cannot fail, nor can the next */
+    uv_poll_start(&l->poll, UV_READABLE, on_wake); /* neither this call nor the next can fail */
     uv_timer_init(&l->uv, &l->timer);
     l->poll.data = l->timer.data = l;
     l->index = index;
@@ -173,7 +174,7 @@ void kl_loop_post_list(struct kl_loop *l, struct kl_task *first, struct kl_task 
 void kl_loop_run_here(struct kl_loop *l) {
     struct kl_loop *outer = current;
     current = l;
-    /* uv_run() also returns when somebody calls uv_stop() behind our back */
+    /* uv_run() also returns if other code calls uv_stop(), so repeat it until kl_loop_stop() is called. */
     while (!atomic_load(&l->stopping)) {
         uv_run(&l->uv, UV_RUN_DEFAULT);
     }

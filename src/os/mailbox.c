@@ -1,12 +1,13 @@
-/* Mailbox: a linked list under a mutex.
+/* A mailbox is a linked list protected by a mutex.
  *
- * Contention is short (a few pointer writes), and a consumer takes many tasks per lock. The
- * condition is signalled only when somebody waits, and outside the lock: who wakes would run into
- * it, and waking another processor takes as long as all the rest. `signalling` counts those who
- * still do so: a mailbox may be destroyed as soon as its last task was taken, and waits for them.
- * The wake callback runs outside the lock too, once per change from empty to not empty: the consumer
- * is expected to take everything when woken. Waiting uses the monotonic clock of the system, not the
- * replaceable one. */
+ * The lock is held only for a few pointer writes, and a consumer takes many tasks at once. The condition variable is
+ * signaled only if a thread is waiting. This happens outside the lock, because the woken thread would otherwise block
+ * on the lock, and because waking another CPU takes as long as the rest of the post. A mailbox may be destroyed as soon
+ * as its last task has been taken, so `signalling` counts the senders that are still signaling, and kl_mailbox_deinit
+ * waits for them.
+ *
+ * The wake callback also runs outside the lock, once per transition from empty to non-empty, so a woken consumer must
+ * take all tasks. Timeouts use the system's monotonic clock, not the clock that tests can replace. */
 #include "os/os.h"
 
 #include <errno.h>
@@ -35,8 +36,9 @@ void kl_mailbox_deinit(struct kl_mailbox *m) {
     m->count = 0;
 }
 
+/* Appends a list of n tasks, releases the lock that the caller holds, and wakes the consumers. */
 static void append_and_unlock(struct kl_mailbox *m, struct kl_task *first, struct kl_task *last, size_t n) {
-    /* read before the tasks are given away: their receiver may be the one who ends the mailbox */
+    /* Read these fields before publishing the tasks, because their receiver may destroy the mailbox. */
     void (*wake)(void *) = m->wake;
     void *wake_ctx = m->wake_ctx;
     bool was_empty = m->head == NULL, waited_for = m->waiting > 0;
@@ -85,6 +87,7 @@ void kl_mailbox_post_list(struct kl_mailbox *m, struct kl_task *first, struct kl
     }
 }
 
+/* Removes up to `max` tasks and returns them as a list, or NULL. The caller holds the lock. */
 static struct kl_task *take_locked(struct kl_mailbox *m, size_t max) {
     struct kl_task *first = m->head;
     if (!first || max == 0) {
@@ -112,7 +115,8 @@ struct kl_task *kl_mailbox_take(struct kl_mailbox *m, size_t max) {
     return first;
 }
 
-/* A day is as good as for ever to a waiter who gets NULL and asks again, and cannot overflow. */
+/* Converts a timeout to an absolute time. The timeout is capped at one day to prevent overflow, which is harmless
+ * because a caller that receives NULL waits again. */
 static struct timespec deadline_after(int64_t timeout_ms) {
     timeout_ms = KL_MIN(timeout_ms, (int64_t)24 * 3600 * 1000);
     struct timespec ts;

@@ -1,25 +1,26 @@
-/* Keeps the C library's allocator from holding on to what was freed.
+/* Keeps the C library's allocator from retaining freed memory.
  *
- * Left alone it takes ever larger blocks from its heaps once one such block was freed, and makes a heap for
- * every few threads: what a large result leaves then stays with the process. So large blocks always come from
- * the system and go back to it, there are few heaps, and from time to time the free pages inside them go back too. */
+ * By default, the allocator raises its mmap threshold whenever a large block is freed, and creates a heap for every few
+ * threads. The memory of a large result then stays with the process. To prevent this, large blocks are always mapped
+ * and unmapped directly, the number of heaps is limited, and free pages within the heaps are periodically returned to
+ * the system. */
 #include "os/internal.h"
 
 #include <malloc.h>
 #include <stdlib.h>
 #include <time.h>
 
-#define LARGE_BYTES (2 << 20) /* above the chunks of arenas, which are used again and again */
-#define TOP_BYTES (16 << 20)  /* free at the end of a heap */
+#define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
+#define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
 #define LOOK_S 10
-#define GROWN_BYTES ((uint64_t)32 << 20) /* since the last time: worth the few milliseconds */
+#define GROWN_BYTES ((uint64_t)32 << 20) /* growth since the last trim that justifies the few milliseconds of another */
 
 struct kl_memory_trimmer {
     pthread_t thread;
     bool runs;
     pthread_mutex_t lock;
     pthread_cond_t stop;
-    bool stopping; /* guarded by lock */
+    bool stopping; /* protected by lock */
 };
 
 void kl_memory_init(void) {
@@ -28,13 +29,15 @@ void kl_memory_init(void) {
     mallopt(M_ARENA_MAX, (int)KL_MAX(4u, kl_cpu_count()));
 }
 
-/* With the lock: until it is time, or to stop. */
+/* Waits until the time `at`. Returns false if the trimmer must stop. The caller holds the lock. */
 static bool wait_until(struct kl_memory_trimmer *t, const struct timespec *at) {
     while (!t->stopping && pthread_cond_timedwait(&t->stop, &t->lock, at) == 0) {
     }
     return !t->stopping;
 }
 
+/* Runs the trimmer thread, which periodically calls malloc_trim if the resident size has grown by more than
+ * GROWN_BYTES. */
 static void *trimmer_main(void *arg) {
     struct kl_memory_trimmer *t = arg;
     struct timespec at;
@@ -64,7 +67,8 @@ struct kl_memory_trimmer *kl_memory_trimmer_new(void) {
     KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
     KL_ASSERT(pthread_cond_init(&t->stop, &attr) == 0);
     pthread_condattr_destroy(&attr);
-    t->runs = kl_os__thread_start(&t->thread, trimmer_main, t) == 0; /* without it more memory stays */
+    /* on failure, the process merely retains more memory */
+    t->runs = kl_os__thread_start(&t->thread, trimmer_main, t) == 0;
     return t;
 }
 

@@ -1,20 +1,19 @@
-/* Pool: threads that each run one task at a time, and the tasks that wait for them.
+/* A thread pool: worker threads that each run one task at a time, and a queue of waiting tasks.
  *
- * The threads start at the first post, because a thread's own state may be large and some pools are
- * never used. A thread that cannot be started is done without, as long as there is one; with none the
- * post fails and the next one tries again. Of idle threads the first is called, so that as few as
- * possible have a state that is used.
+ * The workers start at the first post, because per-thread state may be large and some pools are never used. The pool
+ * tolerates workers that fail to start as long as it has one. If it has none, the post fails and the next post tries
+ * again. The idle worker with the lowest index is woken first, so that as few per-thread states as possible are in use.
  *
- * Whoever runs a task has one of `threads` turns. In a pool with spare threads a turn is given up, and
- * a spare one takes the next task, when the task waits for a network, or has run for a while (a slice)
- * and others wait: then the system shares the processors among them. So short tasks are not stuck
- * behind long ones, and few threads run where all tasks are short. One thread more than that takes only
- * what has run out of time while it waited, which ends at once: nobody hears of his timeout late.
+ * A worker needs one of `threads` slots to start a task. In a pool with spare threads, it loses the slot if the task
+ * blocks on the network, or has run for a time slice while other tasks are waiting. A spare thread then starts the next
+ * task, and the operating system shares the CPUs among them. Short tasks are therefore not stuck behind long ones, and
+ * few threads run if all tasks are short. One additional thread runs only tasks whose deadline expired in the queue.
+ * These return immediately, so timeouts are reported promptly.
  *
- * Such a pool has a keeper, a thread that looks at the others every few milliseconds while they are busy. It ends
- * slices, starts spare threads, and lowers those whose task goes on for long: others that want the processor come
- * first. A thread cannot rise again, so it ends after its task, and the keeper starts another in its place. The keeper
- * sleeps when nobody is busy; who begins a task, ends a thread or finds nobody for a task wakes it.
+ * A pool with spare threads also has a monitor thread, which checks the workers every few milliseconds while they are
+ * busy. It ends time slices, starts spare threads, and lowers the priority of workers with long-running tasks. A thread
+ * cannot raise its priority again, so such a worker exits after its task and the monitor replaces it. The monitor
+ * sleeps while no worker is busy. It is woken when a task starts, a worker exits, or a new task finds no idle worker.
  *
  * A pool must not be freed by one of its own tasks. */
 #include "os/internal.h"
@@ -27,9 +26,9 @@
 #include <unistd.h>
 
 #define LOOK_NS 5000000
-#define LOOKS_IDLE 50 /* then the keeper sleeps until somebody is busy */
+#define LOOKS_IDLE 50 /* number of idle checks after which the monitor sleeps until it is woken */
 #define SLICE_NS 10000000
-#define LONG_NS 100000000 /* of processor time */
+#define LONG_NS 100000000 /* CPU time after which a task's thread gets a lower priority */
 #define LONG_LOWERED 5
 
 struct worker {
@@ -38,38 +37,38 @@ struct worker {
     pthread_t thread;
     void *stack;
     pthread_cond_t called;
-    pid_t id;     /* guarded by pool->lock, like the rest */
-    bool idle;    /* waits, and nobody has called it */
-    bool running; /* a task, since since_ns */
+    pid_t id;     /* kernel thread ID; this and the following fields are protected by pool->lock */
+    bool idle;    /* the worker is waiting and has not been signaled */
+    bool running; /* the worker is running a task, which started at since_ns */
     bool has_turn;
-    bool lowered;                        /* ends after its task */
-    enum { ABSENT, ALIVE, ENDED } state; /* of the thread; ended: nobody has joined it */
+    bool lowered;                        /* the thread's priority was lowered, so it exits after its task */
+    enum { ABSENT, ALIVE, ENDED } state; /* ENDED: the thread has exited but has not been joined */
     int64_t since_ns;
-    int64_t cpu_ns; /* processor time of the thread when the keeper first saw the task; 0: it has not */
+    int64_t cpu_ns; /* the thread's CPU time when the monitor first saw the task, or 0 until then */
 };
 
 struct kl_pool {
     struct kl_pool_options options; /* constant */
     char name[11];                  /* constant */
-    pthread_mutex_t lock;           /* guards what follows */
+    pthread_mutex_t lock;           /* protects the following fields */
     struct kl_os__turns tasks;
-    struct worker *workers; /* room for most_threads() */
+    struct worker *workers; /* array of max_threads() workers */
     unsigned started, busy, turns;
     bool closed;
     pthread_t keeper;
-    pthread_cond_t wanted; /* the keeper */
+    pthread_cond_t wanted; /* wakes the monitor */
     bool has_keeper, sleeping;
 };
 
 static _Thread_local void *thread_state;
 static _Thread_local struct worker *thread_worker;
-static _Thread_local unsigned thread_waits; /* that have begun and not ended */
+static _Thread_local unsigned thread_waits; /* nesting depth of kl_pool_wait_begin calls on this thread */
 
-/* ---- with the lock ---- */
+/* ---- scheduling (the caller holds the lock) ---- */
 
 static unsigned most_threads(const struct kl_pool_options *o) { return o->threads + (o->spare ? o->spare + 1 : 0); }
 
-static int64_t now_ns(void) { /* the system's, as waiting goes by it */
+static int64_t now_ns(void) { /* uses the system clock, because timed waits are based on it */
     struct timespec ts;
     KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &ts) == 0);
     return ts.tv_sec * 1000000000LL + ts.tv_nsec;
@@ -108,7 +107,7 @@ static void wake_keeper(struct kl_pool *p) {
     }
 }
 
-/* There may be something to do: another thread shall see. False: all are busy. */
+/* Wakes the first idle worker to look for a task. Returns false if no worker is idle. */
 static bool call_another(struct kl_pool *p) {
     for (unsigned i = 0; i < p->started; i++) {
         if (p->workers[i].idle) {
@@ -125,8 +124,9 @@ static void call_all(struct kl_pool *p) {
     }
 }
 
-/* ---- a thread ---- */
+/* ---- worker threads ---- */
 
+/* Runs a task with the lock released, and then releases the worker's slot. The caller holds the lock. */
 static void run_task(struct worker *w, struct kl_task *t, struct kl_os__line *line) {
     struct kl_pool *p = w->pool;
     p->busy++;
@@ -146,6 +146,7 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__line *li
     kl_os__turns_end(line);
 }
 
+/* Runs tasks until the pool is closed and empty, or until this thread's priority has been lowered. */
 static void work(struct worker *w) {
     struct kl_pool *p = w->pool;
     struct kl_os__line *line;
@@ -162,11 +163,12 @@ static void work(struct worker *w) {
         }
     }
     if (p->closed) {
-        call_all(p); /* those who wait may go too */
+        call_all(p); /* let the idle workers exit too */
     }
     pthread_mutex_unlock(&p->lock);
 }
 
+/* Runs a worker thread: sets its name and priority, creates its state, runs tasks, and destroys the state. */
 static void *worker_main(void *arg) {
     struct worker *w = arg;
     struct kl_pool *p = w->pool;
@@ -175,7 +177,7 @@ static void *worker_main(void *arg) {
     snprintf(name, sizeof name, "%s-%u", p->name, w->index);
     kl_thread_name(name);
     kl_thread_lower(o->lowered);
-    if (o->background) { /* without it, it only takes more of the processor than it should */
+    if (o->background) { /* on failure, the thread merely uses more CPU than intended */
         (void)sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     }
     void *state = o->thread_init ? o->thread_init(w->index, o->ctx) : NULL;
@@ -189,12 +191,12 @@ static void *worker_main(void *arg) {
     }
     pthread_mutex_lock(&p->lock);
     w->state = ENDED;
-    wake_keeper(p); /* it may have gone to sleep while the state was given up */
+    wake_keeper(p); /* the monitor may have gone to sleep while the thread's state was destroyed */
     pthread_mutex_unlock(&p->lock);
     return NULL;
 }
 
-/* With the lock. */
+/* Starts the thread of a worker, and returns false on failure. The caller holds the lock. */
 static bool start_worker(struct worker *w) {
     if (kl_fault("os.thread.start") || kl_os__thread_start_on_stack(&w->thread, &w->stack, worker_main, w) != 0) {
         return false;
@@ -204,14 +206,14 @@ static bool start_worker(struct worker *w) {
     return true;
 }
 
-/* With the lock. */
+/* Starts one more worker, and returns false on failure. The caller holds the lock. */
 static bool add_worker(struct kl_pool *p) {
     bool added = start_worker(&p->workers[p->started]);
     p->started += added;
     return added;
 }
 
-/* ---- the keeper ---- */
+/* ---- the monitor thread ---- */
 
 static int64_t cpu_ns(const struct worker *w) {
     clockid_t clock;
@@ -220,7 +222,7 @@ static int64_t cpu_ns(const struct worker *w) {
     return known ? ts.tv_sec * 1000000000LL + ts.tv_nsec : 0;
 }
 
-/* With the lock. */
+/* Lowers a worker's priority if its task has used more than LONG_NS of CPU time. The caller holds the lock. */
 static void lower_long(struct worker *w) {
     int64_t now = cpu_ns(w);
     if (w->cpu_ns == 0) {
@@ -230,15 +232,17 @@ static void lower_long(struct worker *w) {
     }
 }
 
-/* With the lock. */
+/* Checks one worker: replaces an exited thread, lowers the priority of a long task, and ends an expired time slice. The
+ * caller holds the lock. */
 static void look_at(struct worker *w, int64_t now) {
     struct kl_pool *p = w->pool;
     if (w->state == ENDED) {
-        kl_os__thread_join(w->thread, w->stack); /* its last step was to say so */
+        /* does not block for long, because setting ENDED is the thread's last step */
+        kl_os__thread_join(w->thread, w->stack);
         w->state = ABSENT;
     }
     if (w->state == ABSENT && (!p->closed || p->tasks.count > 0)) {
-        start_worker(w); /* else at the next look */
+        start_worker(w); /* on failure, the next check tries again */
     }
     if (w->running && !w->lowered) {
         lower_long(w);
@@ -248,7 +252,7 @@ static void look_at(struct worker *w, int64_t now) {
     }
 }
 
-/* With the lock. */
+/* Checks all workers, and wakes or starts one if tasks are waiting. The caller holds the lock. */
 static void look_at_all(struct kl_pool *p) {
     int64_t now = now_ns();
     for (unsigned i = 0; i < p->started; i++) {
@@ -259,6 +263,7 @@ static void look_at_all(struct kl_pool *p) {
     }
 }
 
+/* Runs the monitor thread until the pool is closed and has finished all tasks. */
 static void *keeper_main(void *arg) {
     struct kl_pool *p = arg;
     int looks = 0;
@@ -281,7 +286,7 @@ static void *keeper_main(void *arg) {
     return NULL;
 }
 
-/* ---- life ---- */
+/* ---- life cycle ---- */
 
 struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
     KL_ASSERT(options->threads > 0 && options->name);
@@ -301,7 +306,7 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
         p->workers[i] = (struct worker){.pool = p, .index = i};
         KL_ASSERT(pthread_cond_init(&p->workers[i].called, NULL) == 0);
     }
-    /* without it there are no spare threads */
+    /* If the monitor cannot be started, the pool works without spare threads. */
     p->has_keeper = options->spare > 0 && kl_os__thread_start(&p->keeper, keeper_main, p) == 0;
     return p;
 }
@@ -329,7 +334,7 @@ void kl_pool_stop(struct kl_pool *p) {
         KL_ASSERT(pthread_join(p->keeper, NULL) == 0);
         p->has_keeper = false;
     }
-    for (unsigned i = 0; i < most_threads(&p->options); i++) { /* nobody starts more */
+    for (unsigned i = 0; i < most_threads(&p->options); i++) { /* no more workers are started at this point */
         join_worker(&p->workers[i]);
     }
 }
@@ -351,7 +356,7 @@ void kl_pool_free(struct kl_pool *p) {
 
 /* ---- posting ---- */
 
-/* With the lock. */
+/* Starts the workers if there are none yet. Returns true if at least one exists. The caller holds the lock. */
 static bool has_threads(struct kl_pool *p) {
     if (p->started == 0) {
         while (p->started < p->options.threads && add_worker(p)) {
@@ -360,8 +365,9 @@ static bool has_threads(struct kl_pool *p) {
     return p->started > 0;
 }
 
-/* With the lock: for a new task. Where there is no turn the keeper looks soon enough. Where nobody is idle a thread may
- * be about to end, or could not be started again: that is for the keeper, who may sleep. */
+/* Wakes a worker for a new task. If no slot is free, the monitor's next check handles the task. If no worker is idle,
+ * one may be about to exit or may have failed to restart, so this wakes the monitor, which may be asleep. The caller
+ * holds the lock. */
 static void call_for(struct kl_pool *p) {
     if (p->turns < p->options.threads && !call_another(p)) {
         wake_keeper(p);
@@ -383,10 +389,10 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_tur
     return rc;
 }
 
-/* What comes after the end stays where it is: nobody runs it. */
+/* Queues a task regardless of the capacity. A task that is posted after the workers have exited never runs. */
 static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_turn *turn) {
     pthread_mutex_lock(&p->lock);
-    while (!p->closed && !has_threads(p)) { /* none can be made just now; the task must not get lost */
+    while (!p->closed && !has_threads(p)) { /* retry until a thread can be started, because the task must not be lost */
         pthread_mutex_unlock(&p->lock);
         usleep(10000);
         pthread_mutex_lock(&p->lock);
@@ -419,13 +425,13 @@ void kl_pool_wait_begin(void) {
         pthread_mutex_lock(&w->pool->lock);
         leave_turn(w);
         if (w->pool->tasks.count > 0) {
-            call_another(w->pool); /* or the keeper starts one */
+            call_another(w->pool); /* if no worker is idle, the monitor starts one */
         }
         pthread_mutex_unlock(&w->pool->lock);
     }
 }
 
-/* There may be one turn too many now, until a task ends. */
+/* Takes a slot unconditionally, so the pool may exceed its number of slots until a task finishes. */
 void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
     if (w && w->pool->options.spare > 0 && --thread_waits == 0) {

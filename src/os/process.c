@@ -1,5 +1,5 @@
-/* Figures out of /proc and the system's own calls. What cannot be read stays 0: they are for people, nothing depends on
- * them. */
+/* Resource usage of the process, from /proc and system calls. A value that cannot be read is reported as 0, because
+ * these metrics are only informational. */
 #include "os/internal.h"
 
 #include <dirent.h>
@@ -18,7 +18,7 @@ uint64_t kl_process_file_limit(void) {
     return getrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : 0;
 }
 
-/* The system gives out the lowest free number, so a high one means that the others are taken. */
+/* Relies on the kernel assigning the lowest free descriptor: a high number means that all lower ones are in use. */
 bool kl_process_needs_file(int fd) {
     uint64_t most = kl_process_file_limit();
     return fd >= 0 && (uint64_t)fd >= most - KL_MIN(most / 2, (uint64_t)RESERVED_FILES);
@@ -52,23 +52,24 @@ static void read_machine_memory(struct kl_process_figures *ret) {
     }
 }
 
-/* ---- how much memory it may have ---- */
+/* ---- memory limits ---- */
 
-/* The limit in a control group's file; UINT64_MAX: none, or there is no such file. */
+/* Returns the limit in a cgroup file, or UINT64_MAX if there is no limit or no such file. */
 static uint64_t read_group_limit(const char *path) {
     unsigned long long limit;
     FILE *f = fopen(path, "re");
-    bool found = f != NULL && fscanf(f, "%llu", &limit) == 1; /* else "max" */
+    bool found = f != NULL && fscanf(f, "%llu", &limit) == 1; /* the file contains "max" if there is no limit */
     if (f != NULL) {
         fclose(f);
     }
     return found ? limit : UINT64_MAX;
 }
 
-/* Of the process's control group and those around it. A container sees its own as the root. */
+/* Returns the smallest memory limit of the process's cgroup and its ancestors. In a container, the container's cgroup
+ * appears as the root. */
 static uint64_t group_limit(void) {
     char line[2048], path[2200];
-    uint64_t least = read_group_limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"); /* version 1 */
+    uint64_t least = read_group_limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"); /* cgroup v1 */
     FILE *f = fopen("/proc/self/cgroup", "re");
     while (f != NULL && fgets(line, sizeof line, f) != NULL) {
         line[strcspn(line, "\n")] = '\0';
@@ -103,11 +104,11 @@ uint64_t kl_process_memory_limit(void) {
 }
 
 static bool leaves_reserve(uint64_t used, uint64_t bytes, uint64_t limit) {
-    return limit == 0 || used + bytes <= limit - limit / 4; /* 0: not known */
+    return limit == 0 || used + bytes <= limit - limit / 4; /* a limit of 0 is unknown */
 }
 
 bool kl_process_may_grow(uint64_t bytes) {
-    static _Atomic uint64_t most_resident; /* looked up once: it stands in several files */
+    static _Atomic uint64_t most_resident; /* cached, because computing it reads several files */
     unsigned long long total, resident, shared, data;
     uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
     FILE *f = fopen("/proc/self/statm", "re");
@@ -124,7 +125,7 @@ bool kl_process_may_grow(uint64_t bytes) {
                leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
 }
 
-/* Entries of a folder below /proc/self. */
+/* Returns the number of entries in a directory under /proc/self, or 0 if it cannot be read. */
 static uint64_t count_entries(const char *path) {
     uint64_t n = 0;
     DIR *dir = opendir(path);
@@ -138,8 +139,8 @@ static uint64_t count_entries(const char *path) {
     return n;
 }
 
-/* Since Linux 6.2 the folder's size is the number of open files; before, they have to be counted, with the one that
- * counts. */
+/* Returns the number of open file descriptors. Since Linux 6.2, this is the size of /proc/self/fd. On older kernels the
+ * entries are counted, excluding the descriptor used for counting. */
 static uint64_t count_files(void) {
     struct stat st;
     if (stat("/proc/self/fd", &st) == 0 && st.st_size > 0) {

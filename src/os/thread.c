@@ -1,4 +1,4 @@
-/* Threads: starting them with signals masked, naming them, counting the processors they may use. */
+/* Starts threads with signals blocked, sets their names and priorities, and counts the available CPUs. */
 #include "os/internal.h"
 
 #include <errno.h>
@@ -10,10 +10,10 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#define GUARD_BYTES ((size_t)64 << 10) /* below a stack; a multiple of every page size */
+#define GUARD_BYTES ((size_t)64 << 10) /* size of the guard area below a stack; a multiple of every page size */
 
 static size_t stack_bytes;
-static _Atomic uint64_t mapped_bytes; /* of all stacks from map_stack */
+static _Atomic uint64_t mapped_bytes; /* total size of the stacks from map_stack */
 
 static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main)(void *), void *arg) {
     static const int own_faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT, SIGTRAP, SIGSYS, SIGPROF};
@@ -22,7 +22,7 @@ static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main
     for (size_t i = 0; i < KL_LEN(own_faults); i++) {
         sigdelset(&masked, own_faults[i]);
     }
-    /* a new thread inherits the mask, so there is no moment in which it takes a signal */
+    /* A new thread inherits the signal mask, so it cannot receive a signal even briefly. */
     pthread_sigmask(SIG_SETMASK, &masked, &before);
     int rc = pthread_create(ret_thread, attr, main, arg);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
@@ -49,8 +49,8 @@ static void unmap_stack(char *stack) {
     mapped_bytes -= stack_bytes;
 }
 
-/* Returns a new stack, or NULL. MAP_GROWSDOWN exempts it from RLIMIT_DATA, which would otherwise count the whole of
- * every stack, although threads hardly touch them. The guard keeps it from growing. */
+/* Returns a new stack, or NULL. MAP_GROWSDOWN exempts it from RLIMIT_DATA, which would otherwise count every stack in
+ * full although threads use little of it. The guard area prevents the stack from growing. */
 static char *map_stack(void) {
     char *guard = mmap(NULL, GUARD_BYTES + stack_bytes, PROT_READ | PROT_WRITE,
         MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK | MAP_GROWSDOWN, -1, 0);
@@ -97,19 +97,19 @@ void kl_os__thread_join(pthread_t thread, void *stack) {
 uint64_t kl_os__stack_bytes(void) { return mapped_bytes; }
 
 void kl_thread_name(const char *name) {
-    char cut[16]; /* the kernel's limit */
+    char cut[16]; /* the kernel limits thread names to 15 bytes and a NUL */
     snprintf(cut, sizeof cut, "%s", name);
     pthread_setname_np(pthread_self(), cut);
 }
 
 pid_t kl_os__thread_id(void) { return gettid(); }
 
-bool kl_os__thread_lower(pid_t id, int levels) { /* on Linux it is the thread's */
+bool kl_os__thread_lower(pid_t id, int levels) { /* on Linux, the nice value is per thread */
     return setpriority(PRIO_PROCESS, (id_t)id, getpriority(PRIO_PROCESS, (id_t)id) + levels) == 0;
 }
 
 void kl_thread_lower(int levels) {
-    (void)kl_os__thread_lower(0, levels); /* without it, it only takes more than it should */
+    (void)kl_os__thread_lower(0, levels); /* on failure, the thread merely uses more CPU than intended */
 }
 
 unsigned kl_cpu_count(void) {

@@ -1,4 +1,5 @@
-/* A ring of lines with tasks: the front one gives its oldest task and goes to the back. */
+/* The fair queue is a ring of the lanes that have tasks. The lane at the front yields its oldest task and moves to the
+ * back. */
 #include "os/internal.h"
 
 #include <stdlib.h>
@@ -37,7 +38,8 @@ void kl_os__turns_put(struct kl_os__turns *q, struct kl_task *t, const struct kl
     q->count++;
 }
 
-/* `before`: the line in front of it in the ring, or NULL. */
+/* Removes and returns the oldest task of a lane, and moves the lane to the back if it has more. `before` is the lane's
+ * predecessor in the ring, or NULL. */
 static struct kl_task *take_from(struct kl_os__turns *q, struct kl_os__line *l, struct kl_os__line *before) {
     struct kl_task *t = l->head;
     l->head = t->next;

@@ -1,10 +1,10 @@
-/* A zip archive, written from front to back (PKWARE's APPNOTE 6.3.3).
+/* Writes a zip archive sequentially, according to PKWARE's APPNOTE 6.3.3.
  *
  *   entry       local header, name, 20 bytes of extra field, content
- *   directory   for each entry the same again and where it is; then where the directory is
+ *   directory   a copy of each entry's header with its offset, followed by the directory's own offset
  *
- * How large an entry is shows when it is written, so its header is written twice. Sizes of 4 GiB and
- * more need the extra field (ZIP64); for smaller entries it holds room that readers skip. */
+ * The size of an entry is known only after it has been written, so its header is written twice. Sizes of 4 GiB and more
+ * are stored in the extra field (ZIP64). For smaller entries, the extra field is padding that readers skip. */
 #include "os/os.h"
 
 #include <errno.h>
@@ -21,7 +21,7 @@
 #define NAME_MAX_BYTES 1024
 #define LIMIT32 UINT32_MAX
 #define EXTRA_ZIP64 0x0001
-#define EXTRA_PADDING 0xa220 /* "growth hint" */
+#define EXTRA_PADDING 0xa220 /* ID of the "growth hint" extra field */
 #define PADDING_MARK 0xa028
 
 struct entry {
@@ -33,16 +33,16 @@ struct entry {
 struct kl_zip {
     char *path;
     int fd;
-    uint64_t at, big; /* end of the file so far; where ZIP64 begins */
+    uint64_t at, big; /* current end of the file, and the size from which ZIP64 is used */
     uint16_t date, time;
     struct entry *entries;
     size_t n, cap;
-    z_stream deflate; /* of the entry under way, when it is deflated */
+    z_stream deflate; /* zlib stream of the current entry, if it is compressed */
     bool open;
     unsigned char out[CHUNK];
 };
 
-/* ---- the file ---- */
+/* ---- file output ---- */
 
 static enum kl_rc io_failed(const struct kl_zip *z, struct kl_err *err) {
     return kl_fail(err, KL_E_IO, "cannot write %s: %s", z->path, strerror(errno));
@@ -108,11 +108,11 @@ void kl_zip_free(struct kl_zip *z) {
 
 static bool is_big(const struct kl_zip *z, const struct entry *e) { return e->size >= z->big || e->packed >= z->big; }
 
-/* What the local header and the directory say alike, from the version on. */
+/* Appends the fields that the local and central headers share, from the required version to the name length. */
 static void put_facts(const struct kl_zip *z, const struct entry *e, struct kl_buf *b) {
     bool big = is_big(z, e);
     kl_buf_le16(b, big ? 45 : 20);
-    kl_buf_le16(b, 0x0800); /* names are UTF-8 */
+    kl_buf_le16(b, 0x0800); /* flag: names are in UTF-8 */
     kl_buf_le16(b, e->deflate ? Z_DEFLATED : 0);
     kl_buf_le16(b, z->time);
     kl_buf_le16(b, z->date);
@@ -122,6 +122,7 @@ static void put_facts(const struct kl_zip *z, const struct entry *e, struct kl_b
     kl_buf_le16(b, (uint16_t)strlen(e->name));
 }
 
+/* Writes or rewrites the local header of an entry at the entry's offset. */
 static enum kl_rc put_local(struct kl_zip *z, const struct entry *e, struct kl_err *err) {
     struct kl_buf b = {0};
     bool big = is_big(z, e);
@@ -139,11 +140,12 @@ static enum kl_rc put_local(struct kl_zip *z, const struct entry *e, struct kl_e
     return rc;
 }
 
+/* Appends the central directory header of an entry to b. */
 static void put_central(const struct kl_zip *z, const struct entry *e, struct kl_buf *b) {
     bool big = is_big(z, e), far = e->at >= z->big;
     size_t extra = (big ? 16 : 0) + (far ? 8 : 0);
     kl_buf_le32(b, 0x02014b50);
-    kl_buf_le16(b, 3 << 8 | 45); /* made on Unix */
+    kl_buf_le16(b, 3 << 8 | 45); /* "version made by": Unix, specification 4.5 */
     put_facts(z, e, b);
     kl_buf_le16(b, (uint16_t)(extra ? extra + 4 : 0));
     kl_buf_le16(b, 0);
@@ -165,10 +167,12 @@ static void put_central(const struct kl_zip *z, const struct entry *e, struct kl
     }
 }
 
+/* Appends the end-of-central-directory record, preceded by the ZIP64 record and locator if needed. `size` is the size
+ * of the directory. */
 static void put_end(const struct kl_zip *z, uint64_t size, struct kl_buf *b) {
     if (z->at >= z->big) {
         kl_buf_le32(b, 0x06064b50);
-        kl_buf_le64(b, 44); /* bytes that follow */
+        kl_buf_le64(b, 44); /* size of the rest of the record */
         kl_buf_le16(b, 45);
         kl_buf_le16(b, 45);
         kl_buf_le64(b, 0);
@@ -208,7 +212,8 @@ enum kl_rc kl_zip_begin(struct kl_zip *z, const char *name, bool deflate, struct
     return put_local(z, &z->entries[z->n++], err);
 }
 
-/* The stream's input goes out, and with Z_FINISH all that it still holds. */
+/* Compresses the pending input and writes the output to the file. With Z_FINISH, also flushes everything that zlib has
+ * buffered. */
 static enum kl_rc pump(struct kl_zip *z, int flush, struct kl_err *err) {
     do {
         z->deflate.next_out = z->out;
