@@ -1,6 +1,9 @@
-/* See advisory.h. A claim between servers, with little-endian integers:
+/* The table of advisory locks; see advisory.h for the design. A claim is serialized as follows, with little-endian
+ * integers:
  *
- *     u8 format 1 | LEB128 length, scope | u64 holder | u64 number | u8 wish | 10 wanted | 10 for each that is held */
+ *     u8 format 1 | LEB128 length, scope | u64 holder | u64 sequence | u8 action | wanted lock | held locks
+ *
+ * Each lock takes 10 bytes. */
 #include "pg/advisory.h"
 
 #include "base/map.h"
@@ -12,21 +15,22 @@
 #define LOCK_BYTES sizeof(struct kl_advisory_lock)
 #define SWEEP_MS 200
 
+/* A connection that holds or waits for locks. */
 struct holder {
-    struct holder *next; /* of the scope */
+    struct holder *next; /* next holder in the same scope */
     uint64_t id, number;
     int64_t heard_ms;
-    struct kl_advisory_lock *held; /* sorted */
+    struct kl_advisory_lock *held; /* the held locks, sorted for binary search */
     size_t n_held;
     struct kl_advisory_lock wanted;
-    uint64_t ticket;        /* its place among those that wait; 0: it does not */
-    uint64_t seen_by;       /* the ticket whose search for a deadlock has come here */
-    struct holder *to_look; /* list of that search */
+    uint64_t ticket;        /* position in the wait queue; 0 if the holder is not waiting */
+    uint64_t seen_by;       /* ticket of the last deadlock search that visited this holder */
+    struct holder *to_look; /* next holder in the work list of the deadlock search */
 };
 
 struct kl_advisory {
-    pthread_mutex_t lock; /* guards the rest */
-    struct kl_map scopes; /* -> its first struct holder */
+    pthread_mutex_t lock; /* protects all other fields */
+    struct kl_map scopes; /* maps each scope to its list of struct holder */
     uint64_t tickets;
     int64_t led_since_ms, swept_ms;
 };
@@ -71,7 +75,8 @@ static bool holds_against(const struct holder *h, struct kl_advisory_lock l) {
     return holds(h, l, false) || (!l.shared && holds(h, l, true));
 }
 
-/* An earlier waiter goes first, unless `me` holds the key already: that waiter may be waiting for `me`. */
+/* Returns whether `other` prevents `me` from acquiring the lock that it wants. An earlier waiter for a conflicting lock
+ * has priority, unless `me` already holds that key, because the waiter may then be waiting for `me`. */
 static bool is_in_the_way(const struct holder *other, const struct holder *me) {
     struct kl_advisory_lock l = me->wanted;
     if (other == me || holds_against(other, l)) {
@@ -82,7 +87,8 @@ static bool is_in_the_way(const struct holder *other, const struct holder *me) {
            !(other->wanted.shared && l.shared) && !holds(me, l, false) && !holds(me, l, true);
 }
 
-/* A circle can only be closed by the one who begins to wait. */
+/* Returns whether `me` would deadlock by waiting. Only a new waiter can complete a cycle, so only cycles through `me`
+ * are searched. */
 static bool closes_circle(struct holder *all, struct holder *me) {
     me->to_look = NULL;
     for (struct holder *waiter = me; waiter != NULL; waiter = waiter->to_look) {
@@ -102,10 +108,12 @@ static bool closes_circle(struct holder *all, struct holder *me) {
 
 /* ---- claims ---- */
 
-/* A holder may give up locks. It may name one that the table does not know only while a new leader is learning. */
+/* Replaces the locks of `me` with those listed in its claim. A claim may omit locks, which releases them. It may list a
+ * lock that is not in the table only while a new leader is recovering, and only if the lock has no conflict. Otherwise
+ * drops all locks of `me` and returns false. */
 static bool keep_held(struct holder *all, struct holder *me, struct kl_slice claimed, bool learns) {
     size_t n = claimed.len / LOCK_BYTES;
-    struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES); /* with room for the one that it wants */
+    struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES); /* with a spare element for the requested lock */
     bool is_right = true;
     for (size_t i = 0; i < n && is_right; i++) {
         memcpy(&held[i], claimed.ptr + i * LOCK_BYTES, LOCK_BYTES);
@@ -122,6 +130,8 @@ static bool keep_held(struct holder *all, struct holder *me, struct kl_slice cla
     return is_right;
 }
 
+/* Grants the lock that `me` wants if no other holder blocks it. Otherwise, if `waits` is set, queues `me` and checks
+ * for a deadlock. */
 static enum kl_advisory_answer grant(struct kl_advisory *t, struct holder *all, struct holder *me, bool waits) {
     const struct holder *h = all;
     while (h != NULL && !is_in_the_way(h, me)) {
@@ -139,6 +149,7 @@ static enum kl_advisory_answer grant(struct kl_advisory *t, struct holder *all, 
     return KL_ADVISORY_BUSY;
 }
 
+/* Updates the held locks and the wait state of `me` from a claim, and tries to grant the requested lock. */
 static enum kl_advisory_answer take_claim(
     struct kl_advisory *t, struct holder *all, struct holder *me, const struct kl_advisory_claim *c, bool learns) {
     bool waits = c->wish == KL_ADVISORY_WAIT;
@@ -152,7 +163,8 @@ static enum kl_advisory_answer take_claim(
     return answer;
 }
 
-/* Those that neither hold nor wait, and those last heard before `heard_ms`. Returns the first of the others. */
+/* Frees the holders that neither hold nor wait for a lock, and those whose last claim is older than `cutoff_ms`.
+ * Returns the new head of the list. */
 static struct holder *forget_holders(struct holder *first, int64_t heard_ms) {
     for (struct holder **at = &first, *h; (h = *at) != NULL;) {
         if (h->heard_ms < heard_ms || (h->n_held == 0 && h->ticket == 0)) {
@@ -195,7 +207,8 @@ enum kl_advisory_answer kl_advisory_decide(
         *me = (struct holder){.next = all, .id = c->holder};
         all = me;
     }
-    if (c->number > me->number && led_since_ms == t->led_since_ms) { /* else it was overtaken */
+    if (c->number > me->number && led_since_ms == t->led_since_ms) {
+        /* ignore claims superseded by a newer claim or leader */
         me->number = c->number;
         me->heard_ms = now_ms;
         answer = take_claim(t, all, me, c, led_since_ms != 0 && now_ms - led_since_ms < KL_ADVISORY_KEPT_MS);

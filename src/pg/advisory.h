@@ -1,50 +1,61 @@
-/* Who holds which advisory lock. A server has one table; in a cluster the leader's counts.
+/* The table of advisory locks. Each server has one table; in a cluster, only the leader's table is authoritative.
  *
- * A connection never says "lock" or "unlock". It sends a claim: all that it holds, and the one lock that it wants. So a
- * claim may be repeated, or its answer lost, without harm, and a new leader learns everything from the next claims.
- * Whoever has to wait claims again; no thread waits, and waiters are served in the order of their first claims.
+ * A connection does not send separate lock and unlock requests. It sends a claim, which lists every lock that it holds
+ * and at most one lock that it wants. Claims are idempotent, so a repeated claim or a lost response is harmless, and a
+ * new leader rebuilds its table from the next claims. No thread blocks: a waiting connection repeats its claim, and
+ * waiters are served in the order of their first claims.
  *
- * In a cluster locks are leased. A connection ends when none of its claims of the last KL_ADVISORY_LEASE_MS was taken.
- * The table keeps its locks for longer than that, and a new leader grants nothing until every earlier lease is over. */
+ * In a cluster, locks are leased. A connection is closed if none of its claims from the last KL_ADVISORY_LEASE_MS was
+ * applied. The table retains its locks for longer than that, and a new leader grants no locks until all earlier leases
+ * have expired. */
 #ifndef KL_PG_ADVISORY_H
 #define KL_PG_ADVISORY_H
 
 #include "base/base.h"
 
-#define KL_ADVISORY_LOCKS_MAX 1000 /* of a connection */
+#define KL_ADVISORY_LOCKS_MAX 1000 /* maximum number of locks that one connection can hold */
 #define KL_ADVISORY_LEASE_MS 5000
-#define KL_ADVISORY_KEPT_MS 7000 /* the lease, and the time for which a leader may be wrong about leading */
+/* How long the table retains the locks of a connection that sends no claims: the lease, plus the time for which a
+ * deposed leader may still believe that it is the leader. */
+#define KL_ADVISORY_KEPT_MS 7000
 
-/* Bytes alone: locks are compared and sent as they are. */
+/* Identifies a lock and its mode. All members are bytes, so the struct can be compared with memcmp and sent between
+ * nodes unchanged. */
 struct kl_advisory_lock {
-    uint8_t n_keys; /* one bigint and two integers never name the same lock */
+    uint8_t n_keys; /* 1 for a bigint key, 2 for two integer keys; the two key spaces are separate */
     uint8_t key[8];
     uint8_t shared;
 };
+/* The operation that a claim requests: none (it only reports held locks), acquire without waiting, or acquire and
+ * wait. */
 enum kl_advisory_wish { KL_ADVISORY_NOTHING, KL_ADVISORY_TRY, KL_ADVISORY_WAIT };
 struct kl_advisory_claim {
-    struct kl_slice scope;   /* locks of different scopes never meet */
-    uint64_t holder, number; /* number: rises with each claim of the holder */
-    struct kl_slice held;    /* of struct kl_advisory_lock, in any order */
+    struct kl_slice scope;   /* locks in different scopes never conflict */
+    uint64_t holder, number; /* id of the claiming connection, and a number that increases with each of its claims */
+    struct kl_slice held;    /* all locks that the connection holds, as an unordered array of struct kl_advisory_lock */
     enum kl_advisory_wish wish;
     struct kl_advisory_lock wanted;
 };
+/* Appends the serialized claim to `out`, for sending to the leader. */
 void kl_advisory_claim_encode(const struct kl_advisory_claim *c, struct kl_buf *out);
-bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *ret); /* borrows; false: damaged */
+/* Parses a serialized claim. The result borrows from `bytes`. Returns false if the input is malformed. */
+bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *ret);
 
-/* Sent between servers: add at the end. */
+/* The result of a claim. The values are sent between nodes, so add new ones at the end. */
 enum kl_advisory_answer {
-    KL_ADVISORY_UNHEARD, /* the claim was not taken; all others say that it was */
-    KL_ADVISORY_LOST,    /* what it holds is not its own any more */
+    KL_ADVISORY_UNHEARD, /* the claim was not applied; every other result implies that it was */
+    KL_ADVISORY_LOST,    /* the claim lists a lock that the connection no longer holds */
     KL_ADVISORY_GRANTED,
     KL_ADVISORY_BUSY,
     KL_ADVISORY_DEADLOCK,
-    KL_ADVISORY_EARLY, /* holders of the leader before may still come */
+    KL_ADVISORY_EARLY, /* a new leader is still waiting for existing holders to report their locks */
 };
-struct kl_advisory; /* any thread */
+struct kl_advisory; /* The lock table. All of its functions are thread-safe. */
+/* Creates an empty lock table. The caller frees it with kl_advisory_free. */
 struct kl_advisory *kl_advisory_new(void);
-void kl_advisory_free(struct kl_advisory *t); /* accepts NULL */
-/* led_since_ms: since when this server leads its cluster, on the clock of now_ms; 0: there is no cluster. */
+void kl_advisory_free(struct kl_advisory *t); /* Frees the table and all locks in it. Accepts NULL. */
+/* Applies a claim to the table and returns the result, without waiting for the lock. `led_since_ms` is the time at
+ * which this node became the leader, on the same clock as `now_ms`, or 0 if there is no cluster. */
 enum kl_advisory_answer kl_advisory_decide(
     struct kl_advisory *t, const struct kl_advisory_claim *c, int64_t now_ms, int64_t led_since_ms);
 

@@ -1,9 +1,10 @@
-/* Runs a statement and sends its result. The session itself runs those in the table below, the engine all others. */
+/* Runs a statement and sends its result. The session itself runs the statements in the table below, and the engine runs
+ * all others. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 
-/* The first one that fits counts. */
+/* The statements that the session runs itself. The first matching entry is used. */
 static const struct kl_wire__command commands[] = {
     {"begin", kl_wire__run_begin, .tag = "BEGIN"},
     {"start transaction", kl_wire__run_begin, .tag = "START TRANSACTION"},
@@ -66,7 +67,8 @@ enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *te
     return kl_wire__fail(s, "25P02", "current transaction is aborted, commands ignored until end of transaction block");
 }
 
-/* The parameters are those of the query inside, the columns are the command's own. */
+/* Completes the description of a command with an inner query. Keeps the query's parameter types, and replaces its
+ * columns with the command's own. */
 static void describe_own_columns(struct kl_pg *s) {
     struct kl_wire__statement *st = s->statement;
     struct kl_wire__words w = words_of(s, &st->text);
@@ -85,7 +87,8 @@ static void describe_around_query(struct kl_pg *s, struct kl_wire__statement *st
     }
 }
 
-/* Most commands have no use for parameters; those that the client names are text where it leaves that open. */
+/* Most session commands use no parameters. Any parameter that the client declares for them without a type is given the
+ * type text. */
 void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
     const struct kl_wire__command *c = st->text.command;
     if (c == NULL && st->text.sql.len > 0) {
@@ -97,7 +100,8 @@ void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
         return;
     }
     for (size_t i = 0; i < st->description.n_params; i++) {
-        struct kl_type *t = (struct kl_type *)&st->description.params[i]; /* in the statement's arena */
+        /* the array is in the statement's arena, so it may be modified */
+        struct kl_type *t = (struct kl_type *)&st->description.params[i];
         t->id = t->id == KL_T_NULL ? KL_T_TEXT : t->id;
     }
     if (c != NULL && c->describe != NULL) {
@@ -119,9 +123,10 @@ void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p) {
     c->run(&w, p);
 }
 
-/* ---- the result ---- */
+/* ---- sending the result ---- */
 
-/* The count in a tag is that of the rows since the last Execute. */
+/* Sends the result's notice, if any, and CommandComplete. For a result with rows, the count in the command tag is the
+ * number of rows sent by the current Execute. */
 static void complete(struct kl_pg *s, struct kl_pg_result *r) {
     char *count = strrchr(r->tag, ' ');
     if (r->has_rows && count != NULL && count[1] >= '0' && count[1] <= '9') {
@@ -140,7 +145,7 @@ void kl_wire__send_rows(struct kl_pg *s) {
     struct kl_wire__portal *p = s->portal;
     struct kl_slice rows = kl_buf_view(&p->result.rows);
     size_t from = p->sent;
-    if (s->rc != KL_OK) { /* of a SUBSCRIBE */
+    if (s->rc != KL_OK) { /* a SUBSCRIBE failed while waiting for more rows */
         p->result.has_rows = false;
         return;
     }
@@ -157,7 +162,7 @@ void kl_wire__send_rows(struct kl_pg *s) {
     if (p->sent > from) {
         kl_wire__put_large(s, kl_slice(rows.ptr + from, p->sent - from));
     }
-    if (s->rows_left == 0 && s->unsent.len == 0) { /* also when there are no more, as in PostgreSQL */
+    if (s->rows_left == 0 && s->unsent.len == 0) { /* suspend even if no rows remain, as PostgreSQL does */
         kl_wire__put_empty(s, 's');
     } else if (p->sent < rows.len || s->unsent.len > 0) {
         kl_wire__then(s, kl_wire__send_rows);

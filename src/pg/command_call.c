@@ -1,9 +1,9 @@
-/* SELECT of the functions that concern the session: advisory locks, and pg_notify.
+/* Runs SELECT statements that call the session-level functions: the advisory lock functions and pg_notify.
  *
- * The engine may evaluate an expression twice, or on another server, and cannot wait in the middle of one. So it only
- * computes the arguments, as the list of a SELECT, and the session makes the calls, each once and in order. That is why
- * they have to stand by themselves. A WITH before them and a FROM behind them go into that SELECT, which must give
- * one row. */
+ * The engine may evaluate an expression twice or on another node, and cannot wait in the middle of one. It therefore
+ * computes only the arguments, as the select list of a generated query, and the session then makes each call exactly
+ * once, in order. This is why each call must be a complete item of the select list. The statement's WITH and FROM
+ * clauses are copied into the generated query, which must return exactly one row. */
 #include "pg/internal.h"
 
 #define CALLS_MAX 100
@@ -30,7 +30,7 @@ static const struct function {
 
 struct call {
     const struct function *f;
-    struct kl_slice args[2]; /* as written, then their values */
+    struct kl_slice args[2]; /* the argument expressions as written, later replaced by their values */
     size_t n_args;
 };
 struct calls {
@@ -38,15 +38,16 @@ struct calls {
     struct kl_sink_col *cols;
     struct kl_val *results;
     size_t n, n_made;
-    struct kl_slice with, from; /* the clauses as written */
-    struct kl_slice query;      /* of all arguments; empty: there are none */
+    struct kl_slice with, from; /* the statement's WITH and FROM clauses as written */
+    struct kl_slice query;      /* the generated query that computes all arguments; empty if none is needed */
 };
 
 static bool answers_boolean(const struct function *f) { return f->action == TRY || f->action == UNLOCK; }
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
-/* With its opening parenthesis. NULL: it is none of them. */
+/* Consumes the name of a session-level function and its opening parenthesis. Returns NULL, and consumes nothing, if the
+ * next tokens are not such a call. */
 static const struct function *take_function(struct kl_wire__words *w) {
     if (w->tok.text.len < 3 || w->tok.text.ptr[2] != '_' || w->tok.kind != KL_TOK_WORD) {
         return NULL;
@@ -72,7 +73,8 @@ static bool is_word(const struct kl_wire__words *w, const char *word) {
     return w->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(w->tok.text, word);
 }
 
-/* The WITH that the statement begins with, if it does; `w` has passed the first word, and is left behind SELECT. */
+/* Returns the statement's leading WITH clause, or an empty slice if it has none. The parser must be positioned after
+ * the first keyword, and is left after the main SELECT keyword. */
 static struct kl_slice take_with(struct kl_wire__words *w) {
     struct kl_wire__words first;
     kl_wire__words_init(&first, w->s, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
@@ -95,7 +97,7 @@ static size_t count_calls(struct kl_wire__words w) {
     return n;
 }
 
-/* Every SELECT comes here, and hardly any has to be scanned. */
+/* This check runs for every SELECT, so a substring search avoids tokenizing most statements. */
 bool kl_wire__is_call(struct kl_wire__words *w) {
     struct kl_slice rest = kl_wire__rest(w);
     return (contains(rest, "pg_") || contains(rest, "PG_")) && count_calls(*w) > 0;
@@ -108,6 +110,7 @@ static enum kl_rc refuse_form(struct kl_pg *s) {
     return s->rc;
 }
 
+/* Parses the arguments of a call, including the closing parenthesis, and checks their number. */
 static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
     for (bool more = w->tok.punct != ')'; more; more = kl_wire__take_sign(w, ',')) {
         struct kl_slice argument;
@@ -122,7 +125,8 @@ static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
                : kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
 }
 
-/* Clients that cannot read the type void cast it to text. */
+/* Parses the optional cast and alias after a call, and describes its result column. The cast ::text is accepted because
+ * clients that cannot read the type void use it. */
 static enum kl_rc take_column(
     struct kl_wire__words *w, const struct function *f, struct kl_arena *arena, struct kl_sink_col *ret) {
     ret->name = kl_slice_str(f->name);
@@ -137,6 +141,7 @@ static enum kl_rc take_column(
     return has_name ? kl_wire__take_name(w, arena, &ret->name) : KL_OK;
 }
 
+/* Generates the query that computes the arguments of all calls, and stores it in k->query. */
 static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena *arena) {
     struct kl_buf text = {0};
     size_t n = 0;
@@ -153,6 +158,7 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     return text.len > 0 ? kl_wire__keep_text(s, &text, arena, &k->query) : KL_OK;
 }
 
+/* Parses a SELECT of session-level function calls, and generates the query for their arguments. */
 static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, struct calls *ret) {
     size_t most = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
     *ret = (struct calls){.all = KL_ARENA_ARRAY(arena, struct call, most),
@@ -198,9 +204,9 @@ enum kl_rc kl_wire__describe_call(struct kl_wire__words *w, struct kl_arena *are
     return KL_OK;
 }
 
-/* ---- running ---- */
+/* ---- execution ---- */
 
-/* False: an argument is NULL. */
+/* Builds the lock identifier from a call's argument values. Returns false if an argument is NULL. */
 static bool read_lock(const struct call *c, struct kl_advisory_lock *ret) {
     uint64_t key = 0;
     for (size_t i = 0; i < c->n_args; i++) {
@@ -217,6 +223,8 @@ static bool read_lock(const struct call *c, struct kl_advisory_lock *ret) {
     return true;
 }
 
+/* Starts one call. Sets *ret to NULL if a lock key is NULL, and to the void value otherwise; next_call fills in Boolean
+ * results. */
 static void make_call(struct kl_pg *s, const struct call *c, struct kl_val *ret) {
     struct kl_advisory_lock lock;
     *ret = kl_val_text(KL_S(""));
@@ -234,6 +242,7 @@ static void make_call(struct kl_pg *s, const struct call *c, struct kl_val *ret)
     }
 }
 
+/* Records the result of the previous call and starts the next one. After the last call, emits the result row. */
 static void next_call(struct kl_pg *s) {
     struct calls *k = s->portal->state;
     struct kl_sink *sink = &s->portal->result.sink;
@@ -252,6 +261,7 @@ static void next_call(struct kl_pg *s) {
     }
 }
 
+/* Reads the argument values from the single row of the generated query, and starts the first call. */
 static void take_values(struct kl_pg *s) {
     struct calls *k = s->portal->state;
     struct kl_reader r;
@@ -259,7 +269,8 @@ static void take_values(struct kl_pg *s) {
         return;
     }
     const struct kl_pg_result *result = &s->helper->result;
-    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) { /* not one row */
+    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) {
+        /* the query did not return exactly one row */
         refuse_form(s);
         return;
     }
@@ -283,7 +294,7 @@ void kl_wire__run_call(struct kl_wire__words *w, struct kl_wire__portal *p) {
     if ((k != NULL ? read_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;
     }
-    s->is_last = s->is_last && k->n == 1 && k->with.len == 0; /* a WITH may write */
+    s->is_last = s->is_last && k->n == 1 && k->with.len == 0; /* a WITH clause may modify data */
     kl_wire__then(s, k->query.len > 0 ? take_values : next_call);
     if (k->query.len > 0) {
         kl_wire__exec_inner(s, kl_wire__inner_portal(s, k->query, p->params, p->n_params));

@@ -1,4 +1,4 @@
-/* COPY .. FROM STDIN and TO STDOUT. COPY from and to a STORAGE is the engine's. */
+/* Dispatches COPY ... FROM STDIN and COPY ... TO STDOUT. The engine runs COPY from and to a STORAGE. */
 #include "pg/copy.h"
 
 bool kl_wire__is_copy(struct kl_wire__words *w) {
@@ -18,7 +18,7 @@ enum kl_rc kl_wire__query_of_copy(struct kl_wire__words *w, struct kl_arena *are
     return KL_OK;
 }
 
-/* Whatever it writes is taken back if it fails later, so it is never a transaction of its own. */
+/* A COPY that fails later must roll back its earlier writes, so its engine requests never commit on their own. */
 void kl_wire__run_copy(struct kl_wire__words *w, struct kl_wire__portal *p) {
     struct kl_wire__copy *o = KL_ARENA_NEW(&p->arena, struct kl_wire__copy);
     if ((o != NULL ? kl_wire__read_copy(w, &p->arena, o) : kl_wire__no_memory(w->s)) == KL_OK) {

@@ -1,13 +1,13 @@
-/* DECLARE, FETCH, MOVE and CLOSE. A cursor is a portal whose query has run at DECLARE, so every portal can be fetched
- * from, and every cursor described and executed.
+/* Implements DECLARE, FETCH, MOVE and CLOSE. A cursor is a portal whose query is executed at DECLARE, so FETCH works on
+ * any portal, and Describe and Execute work on any cursor.
  *
- * Rows are kept as text, and FETCH gives them the form that its client asks for. Positions are PostgreSQL's: 0 is
- * before the first row, n + 1 behind the last. */
+ * Rows are stored in the text format, and FETCH converts them to the format that the client requests. Positions are as
+ * in PostgreSQL: 0 is before the first row, and n + 1 is after the last of n rows. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 
-#define STRIDE 64 /* rows between two whose offset is kept */
+#define STRIDE 64 /* the cursor stores the byte offset of every STRIDE-th row */
 #define STEP_ROWS 1024
 
 /* ---- DECLARE ---- */
@@ -17,6 +17,7 @@ struct declaration {
     bool binary, no_scroll, holds;
 };
 
+/* Parses the name, options and query of a DECLARE statement. */
 static enum kl_rc read_declare(struct kl_wire__words *w, struct kl_arena *arena, struct declaration *ret) {
     bool scroll = false;
     *ret = (struct declaration){0};
@@ -47,7 +48,8 @@ enum kl_rc kl_wire__query_of_declare(struct kl_wire__words *w, struct kl_arena *
     return KL_OK;
 }
 
-/* Its text and values were the DECLARE's. */
+/* Runs after the cursor's query has completed. Drops the cursor's references to the text and parameters of the DECLARE
+ * portal, and closes the cursor if the query failed. */
 static void declared(struct kl_pg *s) {
     struct kl_wire__portal *cursor = s->portal->state;
     cursor->text.sql = cursor->name;
@@ -85,7 +87,7 @@ void kl_wire__run_declare(struct kl_wire__words *w, struct kl_wire__portal *p) {
     }
 }
 
-/* ---- rows by number ---- */
+/* ---- access to rows by number ---- */
 
 static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_wire__cursor *c = &p->cursor;
@@ -102,7 +104,7 @@ static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     return KL_OK;
 }
 
-/* Where the first n rows end. */
+/* Returns the byte offset at which the first `n` rows of the portal's result end. */
 static size_t offset_behind(const struct kl_wire__portal *p, int64_t n) {
     if (n >= p->cursor.n_rows) {
         return p->result.rows.len;
@@ -114,7 +116,7 @@ static size_t offset_behind(const struct kl_wire__portal *p, int64_t n) {
     return at;
 }
 
-/* Execute may have sent rows since the last FETCH. */
+/* Returns the cursor's current position, including any rows that Execute has sent since the last FETCH. */
 static int64_t position_of(const struct kl_wire__portal *p) {
     int64_t n = KL_MIN(p->cursor.position, p->cursor.n_rows), sent = 0;
     for (size_t at = offset_behind(p, n); at < p->sent; at += kl_wire__row_at(&p->result, at).len) {
@@ -125,18 +127,18 @@ static int64_t position_of(const struct kl_wire__portal *p) {
 
 /* ---- FETCH and MOVE ---- */
 
-#define ALL (INT64_MAX / 4) /* more than any result has, and safe to add */
+#define ALL (INT64_MAX / 4) /* the count for ALL: larger than any result, but small enough not to overflow */
 
 struct fetch {
     enum { BY_COUNT, ABSOLUTE, RELATIVE } how;
-    int64_t count; /* negative: backward */
+    int64_t count; /* number of rows or target position; negative values count backward */
     struct kl_slice name;
     bool moves_only;
     struct kl_wire__portal *cursor;
-    int64_t next, left, step; /* of the rows that are still to be copied */
+    int64_t next, left, step; /* the next row to copy, the number of rows left, and the direction (1 or -1) */
 };
 
-/* False: there is none. */
+/* Consumes an optionally signed integer. Returns false, and consumes nothing, if there is none. */
 static bool take_count(struct kl_wire__words *w, int64_t *ret) {
     struct kl_wire__words ahead = *w;
     bool negative = !kl_wire__take_sign(&ahead, '+') && kl_wire__take_sign(&ahead, '-');
@@ -149,12 +151,13 @@ static bool take_count(struct kl_wire__words *w, int64_t *ret) {
     return true;
 }
 
-/* The last word is the cursor's name, whatever else it may mean. */
+/* Consumes a direction keyword unless it is the statement's last token, which is always the cursor name. */
 static bool take_direction(struct kl_wire__words *w, const char *word) {
     struct kl_wire__words ahead = *w;
     return kl_wire__take(&ahead, word) && ahead.tok.kind != KL_TOK_END && kl_wire__take(w, word);
 }
 
+/* Parses the direction, count and cursor name of a FETCH or MOVE statement. */
 static enum kl_rc read_fetch(struct kl_wire__words *w, struct kl_arena *arena, struct fetch *f) {
     bool back = false;
     *f = (struct fetch){.count = 1};
@@ -195,7 +198,8 @@ enum kl_rc kl_wire__describe_fetch(struct kl_wire__words *w, struct kl_arena *ar
     return KL_OK;
 }
 
-/* Chooses the rows, and sets the position behind them. */
+/* Computes the range of rows to fetch, and moves the cursor to its new position. Fails if a NO SCROLL cursor would move
+ * backward. */
 static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     struct kl_wire__cursor *c = &f->cursor->cursor;
     int64_t from = position_of(f->cursor), n = c->n_rows;
@@ -216,7 +220,8 @@ static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     return KL_OK;
 }
 
-/* A portal that Bind has made may have binary columns already, which are passed on as they are. */
+/* Sets the result columns of a FETCH from those of the cursor. Fails if their types differ from the described ones, or
+ * if Bind created the cursor's portal with binary columns. */
 static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, const struct kl_wire__portal *cursor) {
     const struct kl_pg_result *from = &cursor->result;
     struct kl_pg_result *to = &p->result;
@@ -235,6 +240,7 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     return KL_OK;
 }
 
+/* Copies a bounded batch of rows from the cursor to the FETCH result, and schedules itself again if more remain. */
 static void copy_rows(struct kl_pg *s) {
     struct kl_pg_result *to = &s->portal->result;
     struct fetch *f = s->portal->state;
@@ -254,7 +260,7 @@ static void copy_rows(struct kl_pg *s) {
         f->left--;
     }
     if (s->rc == KL_OK && f->left > 0) {
-        s->requests += 16; /* other sessions have their turn after a few steps */
+        s->requests += 16; /* makes the session yield to other sessions after a few steps */
         kl_wire__then(s, copy_rows);
     }
 }
@@ -285,6 +291,7 @@ static struct kl_wire__portal *find_cursor(struct kl_pg *s, struct kl_slice name
     return s->rc == KL_OK ? p : NULL;
 }
 
+/* Starts a FETCH or MOVE. If the portal has not run yet, its query is executed first. */
 static void start_fetch(struct kl_wire__words *w, struct kl_wire__portal *p, bool moves_only) {
     struct kl_pg *s = w->s;
     struct fetch *f = p->state = KL_ARENA_NEW(&p->arena, struct fetch);

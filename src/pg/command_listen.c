@@ -1,13 +1,13 @@
-/* LISTEN, UNLISTEN, NOTIFY and SUBSCRIBE.
+/* Implements LISTEN, UNLISTEN, NOTIFY and SUBSCRIBE.
  *
- * A channel is not a free name, as it is in PostgreSQL, where every user hears every other. It names something that
- * has rules for who may read it: a topic, a table or a query. NOTIFY publishes to a topic. */
+ * In PostgreSQL, a channel is an arbitrary name, and any user can receive any other user's notifications. Here a
+ * channel must name an object with access control: a topic, a table or a query. NOTIFY publishes to a topic. */
 #include "pg/internal.h"
 
 #define CHANNEL_BYTES_MAX 255
 #define CHANNELS_MAX 100
 
-/* An identifier, or two with a dot between them. */
+/* Parses a channel name: one identifier, or two separated by a dot. */
 static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
     struct kl_slice second;
     KL_TRY(kl_wire__take_name(w, arena, ret));

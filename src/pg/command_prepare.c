@@ -1,12 +1,13 @@
-/* PREPARE, EXECUTE and DEALLOCATE. Their statements have the same names as those of Parse.
+/* Implements PREPARE, EXECUTE and DEALLOCATE. These statements share one set of names with the Parse message.
  *
- * The engine reads what stands in their parentheses, as the list of a SELECT: types as casts of NULL, arguments as
- * they are. */
+ * The engine evaluates their parenthesized lists as the select list of a helper query. Parameter types become casts of
+ * NULL, and arguments are evaluated as written. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 
-/* Appends the items in parentheses, each between `before` and `after`. */
+/* Parses a list up to its closing parenthesis, and appends a SELECT of its items to `out`. Each item is wrapped in
+ * `before` and `after`. */
 static enum kl_rc take_list(struct kl_wire__words *w, const char *before, const char *after, struct kl_buf *out) {
     const char *from = w->tok.text.ptr;
     kl_buf_puts(out, "SELECT ");
@@ -26,7 +27,8 @@ static enum kl_rc take_list(struct kl_wire__words *w, const char *before, const 
     return out->failed ? kl_wire__no_memory(w->s) : KL_OK;
 }
 
-/* Clears the error's position, which is in the session's own query and not in the client's text. */
+/* Returns whether the helper query failed. Clears the error position, because it refers to the generated query and not
+ * to the client's text. */
 static bool helper_failed(struct kl_pg *s) {
     kl_wire__err(s)->position = 0;
     return s->rc != KL_OK;
@@ -47,6 +49,7 @@ static void describe_prepared(struct kl_pg *s) {
     kl_wire__describe(s, s->statement);
 }
 
+/* Reads the declared parameter types from the columns of the helper query, and then describes the statement. */
 static void take_types(struct kl_pg *s) {
     if (helper_failed(s)) {
         return;
@@ -64,6 +67,8 @@ static void take_types(struct kl_pg *s) {
     describe_prepared(s);
 }
 
+/* Parses a PREPARE statement, and creates the new statement in s->statement. If parameter types are declared, writes
+ * the helper query that resolves them to `types`. */
 static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *types) {
     static const char *const verbs[] = {"insert", "update", "delete"};
     struct kl_pg *s = w->s;
@@ -80,7 +85,8 @@ static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal 
     if (!can) {
         return kl_wire__syntax_error(w);
     }
-    /* From the statement's first word on, so that positions count as in the client's text when it has only this one. */
+    /* Store the text from the keyword PREPARE on, so that error positions match the client's text if that contains only
+     * this statement. */
     struct kl_wire__statement *st = kl_wire__statement_new(s, name, p->text.sql);
     if (st == NULL) {
         return s->rc;
@@ -122,7 +128,8 @@ enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *
     return KL_OK;
 }
 
-/* From the helper's only row, in which they are text. */
+/* Converts the EXECUTE arguments from the helper query's single row, which is in the text format, to the parameter
+ * values of portal `p`. */
 static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, struct kl_slice row) {
     const struct kl_description *d = &s->statement->description;
     struct kl_val *vals = KL_ARENA_ARRAY(&p->arena, struct kl_val, d->n_params + 1);
@@ -165,6 +172,8 @@ static void take_arguments(struct kl_pg *s) {
     }
 }
 
+/* Parses an EXECUTE statement, and stores the prepared statement in s->statement. If there are arguments, writes the
+ * helper query that evaluates them to `arguments`. */
 static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *arguments) {
     struct kl_pg *s = w->s;
     struct kl_slice name;

@@ -1,11 +1,12 @@
-/* SET, RESET, SHOW and DISCARD. */
+/* Implements SET, RESET, SHOW and DISCARD. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 
 /* ---- names and values ---- */
 
-/* Those with a grammar of their own, in SET without = or TO. */
+/* Consumes a setting name that has special syntax, such as TIME ZONE, and that SET accepts without = or TO. Returns the
+ * setting's real name, or NULL if there is no match. */
 static const char *take_special_name(struct kl_wire__words *w) {
     static const struct {
         const char *words, *name;
@@ -46,7 +47,8 @@ static void put_identifier(struct kl_slice name, struct kl_buf *out) {
     (plain ? kl_buf_slice : kl_wire__put_name)(out, name);
 }
 
-/* A number, a word or a string. */
+/* Parses one item of a setting's value (a number, an identifier or a string), and appends it to `out`. If `is_name` is
+ * set, the item is quoted as an identifier where necessary. */
 static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bool is_name, struct kl_buf *out) {
     struct kl_slice item;
     if (kl_wire__take_sign(w, '-')) {
@@ -88,6 +90,8 @@ static enum kl_rc take_value(
 
 /* ---- SET and RESET ---- */
 
+/* Changes a setting, or resets it if value.ptr is NULL. Handles the special rules for session_authorization, role and
+ * the transaction modes. */
 static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, enum kl_setting_scope scope) {
     if (kl_slice_ieq_str(name, "session_authorization")) {
         if (value.ptr != NULL && !kl_slice_eq(value, s->who.user)) {
@@ -108,11 +112,12 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
         t->read_committed != c->read_committed) {
         kl_wire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
     } else if (s->rc == KL_OK && kl_slice_ieq_str(name, "role") && c->role.len > 0) {
-        kl_wire__exec_helper(s, KL_S("SELECT 1")); /* every statement checks the role; this one says so at once */
+        /* every statement checks the role, so this reports an invalid role immediately */
+        kl_wire__exec_helper(s, KL_S("SELECT 1"));
     }
 }
 
-/* SET CONSTRAINTS is the engine's. */
+/* The engine runs SET CONSTRAINTS. */
 bool kl_wire__is_set(struct kl_wire__words *w) { return !kl_wire__take(w, "constraints"); }
 
 void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
@@ -135,7 +140,8 @@ void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
     if (take_setting(w, &p->arena, &name) != KL_OK) {
         return;
     }
-    if (w->tok.kind == KL_TOK_OP && kl_slice_eq_str(w->tok.text, "=-")) { /* one run of signs */
+    if (w->tok.kind == KL_TOK_OP && kl_slice_eq_str(w->tok.text, "=-")) {
+        /* the lexer reads "=-" as a single operator */
         kl_buf_putc(&value, '-');
         kl_wire__advance(w);
     } else if (!kl_wire__take_sign(w, '=') && !kl_wire__take(w, "to") && !is_special) {
@@ -179,7 +185,8 @@ static void discard_all(struct kl_pg *s) {
     }
 }
 
-/* A session has no plans of its own. Temporary tables that no connection has are dropped by the engine. */
+/* DISCARD PLANS does nothing, because a session has no plans of its own. DISCARD TEMP only detaches the temporary
+ * namespace; the engine drops temporary tables that belong to no connection. */
 void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
     static const char *const kinds[] = {"ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY"};
     size_t i = 0;
@@ -204,7 +211,8 @@ void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 /* ---- SHOW ---- */
 
-/* SHOW TABLES and the other listings are the engine's. They are in the plural, or have more words. */
+/* The engine runs SHOW TABLES and the other listings. Their names are plural or have several words, so an unknown name
+ * counts as a setting only if it is qualified, or is a single word with an underscore. */
 bool kl_wire__is_show(struct kl_wire__words *w) {
     struct kl_slice first = kl_sql__tok_body(&w->tok);
     if (take_special_name(w) != NULL || kl_wire__take(w, "all") || kl_setting_find(first) != NULL) {
@@ -234,6 +242,7 @@ enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *are
     return kl_wire__need_end(w);
 }
 
+/* Writes the result of SHOW: the value of one setting, or one row per setting for SHOW ALL. */
 static enum kl_rc show(struct kl_pg *s, struct kl_wire__portal *p, const struct kl_description *d) {
     struct kl_sink *sink = &p->result.sink;
     struct kl_err *err = kl_wire__err(s);

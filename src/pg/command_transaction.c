@@ -1,4 +1,5 @@
-/* BEGIN, COMMIT, ROLLBACK, savepoints, SET TRANSACTION. A transaction's modes are local settings. */
+/* Implements BEGIN, COMMIT, ROLLBACK, savepoints and SET TRANSACTION. The modes of a transaction are stored as
+ * transaction-local settings. */
 #include "pg/internal.h"
 
 #include <stdio.h>
@@ -38,7 +39,8 @@ static enum kl_rc take_isolation(struct kl_wire__words *w, const char *prefix) {
     return kl_wire__syntax_error(w);
 }
 
-/* prefix: "default_" for later transactions, empty for this one. */
+/* Parses a list of transaction modes and applies them. `prefix` is "default_" to set the defaults for later
+ * transactions, or empty for the current transaction. */
 static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
     static const struct {
         const char *words, *name, *value;
@@ -72,7 +74,7 @@ void kl_wire__run_set_characteristics(struct kl_wire__words *w, struct kl_wire__
     (void)take_modes(w, "default_");
 }
 
-/* ---- begin and end ---- */
+/* ---- BEGIN, COMMIT and ROLLBACK ---- */
 
 static void take_work(struct kl_wire__words *w) {
     if (!kl_wire__take(w, "work")) {
@@ -93,7 +95,8 @@ void kl_wire__run_begin(struct kl_wire__words *w, struct kl_wire__portal *p) {
     kl_wire__transaction_start(s);
 }
 
-/* AND CHAIN: the modes of the transaction that has ended are the portal's parameters by now. */
+/* The settings that AND CHAIN carries over to the next transaction. save_modes stores their values in the portal's
+ * parameters before the old transaction ends. */
 static const char *const chained[] = {"transaction_isolation", "transaction_read_only", "transaction_deferrable"};
 
 static void begin_chained(struct kl_pg *s) {
@@ -118,6 +121,8 @@ static enum kl_rc keep_modes(struct kl_pg *s, struct kl_wire__portal *p) {
     return KL_OK;
 }
 
+/* Parses the rest of a COMMIT or ROLLBACK statement, and ends the transaction. COMMIT of a failed transaction rolls
+ * back. AND CHAIN starts a new transaction with the same modes. */
 static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p, bool commit) {
     struct kl_pg *s = w->s;
     enum kl_wire__block block = s->transaction.block;
@@ -152,9 +157,9 @@ void kl_wire__run_commit(struct kl_wire__words *w, struct kl_wire__portal *p) {
     end_transaction(w, p, true);
 }
 
-/* ---- savepoints: the engine has those of the rows, the session those of the settings ---- */
+/* ---- savepoints: the engine restores rows, and the session restores settings, portals and locks ---- */
 
-/* Its name is in s->savepoint for the step that follows. */
+/* Parses the savepoint name into s->savepoint, runs the statement in the engine, and then runs the step `next`. */
 static void run_on_savepoint(
     struct kl_wire__words *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
     struct kl_pg *s = w->s;
@@ -170,7 +175,7 @@ static void run_on_savepoint(
         kl_wire__fail(s, "25P01", "%s can only be used in transaction blocks", verb);
         return;
     }
-    s->savepoint = kl_sql__name(&name, &p->arena); /* as the engine compares it */
+    s->savepoint = kl_sql__name(&name, &p->arena); /* normalize the name the same way as the engine */
     if (s->savepoint.ptr == NULL || s->savepoint.len > 255) {
         kl_wire__fail(s, "42622", "the name of a savepoint has at most 255 bytes");
         return;
@@ -180,7 +185,7 @@ static void run_on_savepoint(
 }
 
 static void add_savepoint(struct kl_pg *s) {
-    if (s->rc == KL_OK) { /* the engine limits their number */
+    if (s->rc == KL_OK) { /* the engine limits the number of savepoints */
         struct kl_wire__savepoint *top = kl_xcalloc(1, sizeof *top + s->savepoint.len + 1);
         top->below = s->transaction.savepoints;
         top->settings = kl_settings_mark(s->connection.settings);
@@ -190,7 +195,7 @@ static void add_savepoint(struct kl_pg *s) {
     }
 }
 
-/* NULL: the engine has refused. */
+/* Returns the newest savepoint named s->savepoint, or NULL if the engine rejected the statement. */
 static struct kl_wire__savepoint *find_savepoint(struct kl_pg *s) {
     struct kl_wire__savepoint *at = s->rc == KL_OK ? s->transaction.savepoints : NULL;
     while (at != NULL && !kl_slice_eq_str(s->savepoint, at->name)) {

@@ -1,4 +1,5 @@
-/* COPY .. FROM STDIN and TO STDOUT on this door: what copy_read.c, copy_in.c, copy_out.c and command_copy.c share. */
+/* Declarations for COPY ... FROM STDIN and COPY ... TO STDOUT, shared by copy_options.c, copy_in.c, copy_out.c and
+ * command_copy.c. */
 #ifndef KL_PG_COPY_H
 #define KL_PG_COPY_H
 
@@ -6,34 +7,40 @@
 
 #define KL_WIRE__COPY_SIGNATURE KL_S("PGCOPY\n\377\r\n\0")
 
-/* Columns that an option names. */
+/* The column list of a FORCE_QUOTE, FORCE_NOT_NULL or FORCE_NULL option. */
 struct kl_wire__forced {
     bool all;
-    struct kl_slice names; /* as written, without the parentheses; empty: none */
+    struct kl_slice names; /* the column list as written, without parentheses; empty if there is none */
 };
 
+/* A parsed COPY statement. */
 struct kl_wire__copy {
     bool is_from;
-    struct kl_slice table; /* as written; empty: the client has given the query */
-    struct kl_slice query; /* whose columns are those that are copied */
+    struct kl_slice table; /* the table name as written; empty for COPY (query) TO */
+    struct kl_slice query; /* a query whose result columns are the columns to copy */
     enum { KL_WIRE__TEXT, KL_WIRE__CSV, KL_WIRE__BINARY } format;
     char delimiter, quote, escape;
     const char *null_text;
-    const char *encoding; /* as kl_copy_encoding has it */
+    const char *encoding; /* iconv name of the input encoding, or NULL for UTF-8 */
     bool has_header, header_must_match;
     struct kl_wire__forced force_quote, force_not_null, force_null;
 };
 
-/* ==== copy_read.c ==== */
-/* The words behind COPY. What it returns is in the arena, or in the statement. */
+/* ==== copy_options.c ==== */
+/* Parses the part of the statement after the keyword COPY. The result points into `arena` or into the statement
+ * text. */
 enum kl_rc kl_wire__read_copy(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *ret);
-/* One for each column, from the arena of s->portal. NULL with s->rc: the option names a column that is not copied. */
+/* Returns one flag per column, set if the FORCE option `f` applies to it. The array is in the arena of s->portal.
+ * Returns NULL and sets s->rc on error, for example if the option names a column that is not being copied. */
 const bool *kl_wire__forced_columns(
     struct kl_pg *s, const struct kl_wire__forced *f, const struct kl_sink_col *cols, size_t n);
+/* Writes a CopyInResponse (type 'G') or CopyOutResponse (type 'H') message. */
 void kl_wire__put_copy_response(struct kl_pg *s, char type, bool binary, size_t n_cols);
 
-/* ==== copy_in.c, copy_out.c: for s->portal, whose arena has `o` ==== */
+/* ==== copy_in.c, copy_out.c: both run in s->portal, whose arena must contain `o` ==== */
+/* Starts COPY FROM STDIN. Pushes steps, and reports errors in s->rc. */
 void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o);
+/* Starts COPY TO STDOUT. Pushes steps, and reports errors in s->rc. */
 void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o);
 
 #endif

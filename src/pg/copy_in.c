@@ -1,7 +1,9 @@
-/* COPY .. FROM STDIN: rows of CopyData become INSERTs of some hundred rows each, all in the session's transaction.
+/* Implements COPY ... FROM STDIN. The rows in CopyData messages are batched into multi-row INSERT statements, which all
+ * run in the session's transaction.
  *
- * So a COPY is all or nothing, obeys what an INSERT obeys, and reaches the leader of a cluster like one. The session
- * holds one batch and one piece of text; while the batch is inserted it takes no message, and its client waits. */
+ * A COPY is therefore atomic, follows the same rules as an INSERT, and is forwarded to the leader of a cluster in the
+ * same way. The session buffers one batch and one chunk of input. It processes no messages while a batch is being
+ * inserted, which applies backpressure to the client. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
@@ -11,7 +13,7 @@
 #define BATCH_ROWS 2000
 #define BATCH_VALUES 30000
 #define BATCH_BYTES ((size_t)1 << 20)
-#define PARAMETER_BYTES 10 /* of "$30000," and its share of the parentheses */
+#define PARAMETER_BYTES 10 /* SQL bytes per parameter: "$30000," plus a share of the parentheses */
 
 struct kl_wire__copy_in {
     const struct kl_wire__copy *o;
@@ -21,17 +23,18 @@ struct kl_wire__copy_in {
     struct kl_copy_input in;
     struct kl_copy_reader reader;
     struct kl_copy_columns names;
-    struct kl_charge charge; /* for `in` */
+    struct kl_charge charge; /* accounts for the memory of the input buffer `in` */
     size_t charged;
-    bool has_begun, has_ended; /* the data: behind its header; behind its end marker */
-    uint64_t n_rows, line;     /* line: of the row that was read last; in the binary format its number */
-    /* the batch */
+    bool has_begun, has_ended; /* whether the header and the end marker of the data have been read */
+    /* rows inserted so far; line number of the last row read (its row number in the binary format) */
+    uint64_t n_rows, line;
+    /* The current batch */
     struct kl_arena arena;
     struct kl_val *vals;
     size_t n_batch, batch_rows, batch_bytes;
     uint64_t first_line;
     struct kl_buf insert;
-    size_t insert_rows; /* that its text has */
+    size_t insert_rows; /* number of rows that the SQL text in `insert` was generated for */
 };
 
 void kl_wire__copy_in_free(struct kl_pg *s) {
@@ -51,16 +54,16 @@ void kl_wire__copy_in_free(struct kl_pg *s) {
 
 static enum kl_rc bad_format(struct kl_pg *s, const char *why) { return kl_wire__fail(s, "22P04", "%s", why); }
 
-/* ---- rows. KL_E_AGAIN: the next one is not whole yet. KL_E_END: there is none ---- */
+/* ---- reading rows. KL_E_AGAIN means that the next row is incomplete, and KL_E_END that the data has ended ---- */
 
-/* column: SIZE_MAX for the whole row. */
+/* Sets the error context to the current line and the given column. Pass SIZE_MAX as `column` to omit the column. */
 static void name_place(struct kl_pg *s, const struct kl_wire__copy_in *c, size_t column) {
     struct kl_slice name = column < c->n_cols ? kl_utf8_cut(c->cols[column].name, 64) : KL_S("");
     snprintf(s->where, sizeof s->where, "COPY %.*s, line %llu%s%.*s", KL_FMT(kl_utf8_cut(c->o->table, 64)),
         (unsigned long long)c->line, name.len > 0 ? ", column " : "", KL_FMT(name));
 }
 
-/* bytes.ptr NULL: NULL. */
+/* Parses one field and stores its value in the batch's current row. A NULL bytes.ptr means SQL NULL. */
 static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t column, struct kl_slice bytes) {
     struct kl_slice kept = bytes.len > 0 ? kl_arena_dup(&c->arena, bytes) : bytes;
     if (kept.ptr == NULL && bytes.ptr != NULL) {
@@ -93,6 +96,7 @@ static enum kl_rc read_header_line(struct kl_pg *s, struct kl_wire__copy_in *c) 
     return KL_OK;
 }
 
+/* Reads one text or CSV row into the batch, applying FORCE_NULL and FORCE_NOT_NULL. */
 static enum kl_rc read_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_copy_row row;
     KL_TRY(next_line(s, c, &row));
@@ -133,6 +137,7 @@ static enum kl_rc read_binary_head(struct kl_pg *s, struct kl_wire__copy_in *c) 
     return flags >> 16 == 0 ? KL_OK : bad_format(s, "unrecognized critical flags in COPY file header");
 }
 
+/* Reads one row in the binary format into the batch. Consumes no input unless the whole row is available. */
 static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_reader r = unread(c);
     size_t n = kl_read_be16(&r);
@@ -156,7 +161,7 @@ static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
     return KL_OK;
 }
 
-/* KL_OK: it is full. */
+/* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when the batch is full. */
 static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
     bool binary = c->o->format == KL_WIRE__BINARY;
     KL_TRY(c->has_begun ? KL_OK : binary ? read_binary_head(s, c) : read_header_line(s, c));
@@ -170,6 +175,7 @@ static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
 
 /* ---- batches ---- */
 
+/* Generates the INSERT statement for the current batch, with one parameter per value. */
 static void write_insert(struct kl_wire__copy_in *c) {
     struct kl_buf *text = &c->insert;
     kl_buf_clear(text);
@@ -188,6 +194,8 @@ static void write_insert(struct kl_wire__copy_in *c) {
 
 static void go_on(struct kl_pg *s);
 
+/* Runs after the INSERT of a batch has completed. Adds the batch's line range to any error, resets the batch and
+ * continues. */
 static void inserted(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (s->rc != KL_OK) {
@@ -219,6 +227,8 @@ static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
     kl_wire__exec_inner(s, kl_wire__inner_portal(s, kl_buf_view(&c->insert), c->vals, c->n_batch * c->n_cols));
 }
 
+/* Parses the buffered input. Inserts the batch if it is full or the data has ended; otherwise waits for more
+ * CopyData. */
 static void go_on(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (kl_wire__has_stopped(s)) {
@@ -240,7 +250,8 @@ static void go_on(struct kl_pg *s) {
 
 /* ---- messages ---- */
 
-/* A row without an end is paid for by its user. Decoded, a byte may take three. */
+/* Appends the contents of a CopyData message to the input. The buffered input is charged to the user, because an
+ * unterminated row can be large. Conversion to UTF-8 can expand each byte to three. */
 static enum kl_rc add_piece(struct kl_pg *s, struct kl_wire__copy_in *c, struct kl_slice piece) {
     size_t bytes = c->in.len - c->in.at + piece.len * (c->in.decoder != NULL ? 3 : 1);
     if (bytes > c->charged && !kl_charge_add(&c->charge, bytes - c->charged)) {
@@ -251,7 +262,8 @@ static enum kl_rc add_piece(struct kl_pg *s, struct kl_wire__copy_in *c, struct 
     return KL_OK;
 }
 
-/* Flush and Sync mean nothing here: drivers send them behind Execute, before they know that it is a COPY. */
+/* Flush and Sync are ignored, because drivers send them after Execute, before they know that the statement is a
+ * COPY. */
 void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (type == 'H' || type == 'S' || (type == 'd' && c->has_ended)) {
@@ -271,7 +283,7 @@ void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body) {
     go_on(s);
 }
 
-/* ---- begin and end ---- */
+/* ---- starting and finishing ---- */
 
 static void end_copy(struct kl_pg *s) {
     struct kl_pg_result *r = &s->portal->result;
@@ -279,6 +291,8 @@ static void end_copy(struct kl_pg *s) {
     kl_wire__copy_in_free(s);
 }
 
+/* Returns the number of rows per batch that keeps the INSERT within the engine's limits on parameters and SQL
+ * length. */
 static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
     size_t values = BATCH_VALUES;
     values = s->o.max_params > 0 ? KL_MIN(values, s->o.max_params) : values;
@@ -286,7 +300,8 @@ static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
     return KL_MAX((size_t)1, KL_MIN(values / n_cols, (size_t)BATCH_ROWS));
 }
 
-/* The columns are kept in the portal's arena: the request's is used again. */
+/* Sets up the columns, batch buffer and input decoder from the table's description. The columns are copied to the
+ * portal's arena, because the request arena is reused. */
 static enum kl_rc take_columns(struct kl_pg *s, struct kl_wire__copy_in *c, const struct kl_description *d) {
     struct kl_pg_result kept = {0};
     KL_TRY(d->n_cols > 0 ? KL_OK : kl_wire__fail(s, "42809", "cannot copy to a table without columns"));

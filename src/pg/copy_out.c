@@ -1,7 +1,8 @@
-/* COPY .. TO STDOUT: converts the result of a query to one CopyData message per row, as fast as the client reads.
+/* Implements COPY ... TO STDOUT. Converts the result of a query to one CopyData message per row, at the rate at which
+ * the client reads.
  *
- * A line can be far longer than its row, because of quotes and the NULL option. It is therefore built in a buffer that
- * the user pays for, in steps of a bounded number of bytes, and sent when it is complete. Runs on the loop. */
+ * A line can be far longer than its row because of quoting and the NULL option. It is therefore built in a buffer that
+ * is charged to the user, in steps of bounded size, and sent when it is complete. Runs on the event loop. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
@@ -10,19 +11,20 @@
 struct copy_out {
     const struct kl_wire__copy *o;
     struct kl_slice null_text;
-    const bool *binary, *force_quote; /* for each column */
+    const bool *binary, *force_quote; /* arrays with one flag per column; `binary` is NULL for text and CSV */
     uint64_t n_rows;
-    /* the line that is being built */
-    struct kl_buf *line; /* a CopyData message; the buffer is that of the portal's own result, which has no rows */
+    /* The line that is being built */
+    struct kl_buf *line; /* the CopyData message; reuses the otherwise empty row buffer of the portal's result */
     bool in_line, in_header;
     struct kl_reader row;
     size_t next_col;
-    /* its current field */
-    struct kl_slice rest; /* not yet written */
+    /* The current field of that line */
+    struct kl_slice rest; /* the part of the field that has not been written yet */
     enum { PLAIN, ESCAPED, QUOTED } form;
 };
 
-/* Returns whether a CSV value could be taken for NULL, for the end of the data, or for more than one field. */
+/* Returns whether a CSV value must be quoted, because it could be mistaken for NULL, for the end-of-data marker, or for
+ * several fields. */
 static bool needs_quotes(const struct copy_out *c, struct kl_slice text, size_t n_cols) {
     const char special[] = {c->o->delimiter, c->o->quote, '\n', '\r'};
     for (size_t i = 0; i < KL_LEN(special) && text.len > 0; i++) {
@@ -74,17 +76,18 @@ static void continue_field(struct copy_out *c) {
     }
 }
 
-/* Drivers expect the head of the binary format in the first message, together with its row. */
+/* Starts a CopyData message, and returns the offset of its length field. In the binary format, the first message also
+ * gets the file header, because drivers expect it together with the first row. */
 static size_t begin_data(struct kl_buf *out, const struct copy_out *c) {
     size_t at = kl_wire__begin(out, 'd');
     if (c->binary != NULL && c->n_rows == 0) {
         kl_buf_slice(out, KL_WIRE__COPY_SIGNATURE);
-        kl_buf_be64(out, 0); /* no flags, and no extension */
+        kl_buf_be64(out, 0); /* the flags and the header extension length are both zero */
     }
     return at;
 }
 
-/* Starts the header or the next row. A binary row is converted at once. */
+/* Starts the header or the next row. A binary row is converted completely in this call. */
 static void begin_line(struct kl_pg *s, struct copy_out *c) {
     struct kl_wire__portal *from = s->helper;
     begin_data(c->line, c);
@@ -103,7 +106,7 @@ static void begin_line(struct kl_pg *s, struct copy_out *c) {
     }
 }
 
-/* Does the next piece of work on a line, and sends the line if it is then complete. Returns the bytes that it added. */
+/* Adds the next part to the current line, and sends the line if it is complete. Returns the number of bytes added. */
 static size_t continue_line(struct kl_pg *s, struct copy_out *c) {
     const struct kl_pg_result *r = &s->helper->result;
     if (!c->in_line) {
@@ -171,6 +174,7 @@ static void send_data(struct kl_pg *s) {
     }
 }
 
+/* Runs after the query has completed. Sends CopyOutResponse and starts sending the rows. */
 static void begin_copy(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
     const struct kl_pg_result *r = &s->helper->result;

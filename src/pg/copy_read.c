@@ -1,14 +1,16 @@
-/* Reading the statement COPY, with options in parentheses or as they were written before PostgreSQL 9. */
+/* Parses the COPY statement. Options may be in parentheses, or in the syntax used before PostgreSQL 9. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
-#define FORCED_MAX 1664 /* names, each of which is looked for among all columns; PostgreSQL has no more columns */
+/* Maximum number of names in a FORCE option, each of which needs a linear search of the columns. This equals
+ * PostgreSQL's limit on the number of result columns. */
+#define FORCED_MAX 1664
 
 static enum kl_rc need_sign(struct kl_wire__words *w, char sign) {
     return kl_wire__take_sign(w, sign) ? KL_OK : kl_wire__syntax_error(w);
 }
 
-/* Names with `between` them, as they are written. */
+/* Parses identifiers separated by the character `between`, and returns their source text. */
 static enum kl_rc take_names(struct kl_wire__words *w, char between, struct kl_slice *ret) {
     const char *from = w->tok.text.ptr;
     do {
@@ -23,7 +25,7 @@ static enum kl_rc take_names(struct kl_wire__words *w, char between, struct kl_s
 
 /* ---- options ---- */
 
-/* A word, a number or a string; empty: there is none. */
+/* Parses an option value: an identifier, an integer or a string. Returns an empty slice if there is no value. */
 static enum kl_rc take_value(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
     *ret = KL_S("");
     if (w->tok.kind == KL_TOK_STRING) {
@@ -81,7 +83,8 @@ static enum kl_rc take_format(struct kl_wire__words *w, struct kl_arena *arena, 
     return kl_wire__fail(w->s, "22023", "COPY format \"%.*s\" not recognized", KL_FMT(kl_utf8_cut(name, 60)));
 }
 
-/* FREEZE is about PostgreSQL's pages, and changes nothing that a client could see. */
+/* Parses one option into `o`. `is_old` selects the syntax without parentheses. FREEZE is accepted and ignored, because
+ * it affects only PostgreSQL's page storage. */
 static enum kl_rc take_option(struct kl_wire__words *w, struct kl_arena *arena, bool is_old, struct kl_wire__copy *o) {
     struct kl_slice value = KL_S("");
     bool freeze;
@@ -119,7 +122,7 @@ static enum kl_rc take_option(struct kl_wire__words *w, struct kl_arena *arena, 
 
 static bool is_given(const struct kl_wire__forced *f) { return f->all || f->names.len > 0; }
 
-/* Gives those that were left out their defaults. */
+/* Checks that the options are consistent, and sets defaults for the omitted ones. */
 static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
     bool csv = o->format == KL_WIRE__CSV, forces_nulls = is_given(&o->force_not_null) || is_given(&o->force_null);
     if (o->format == KL_WIRE__BINARY &&
@@ -150,6 +153,7 @@ static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
                : kl_wire__fail(s, "0A000", "COPY NULL must not have a line end, the delimiter or the quote");
 }
 
+/* Parses and validates all options, in either syntax, up to the end of the statement. */
 static enum kl_rc take_options(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *o) {
     if (kl_wire__take(w, "using delimiters") || kl_wire__take(w, "delimiters")) {
         KL_TRY(take_character(w, arena, "delimiter", &o->delimiter));
@@ -214,7 +218,7 @@ enum kl_rc kl_wire__read_copy(struct kl_wire__words *w, struct kl_arena *arena, 
     return w->s->rc;
 }
 
-/* ---- what both directions need ---- */
+/* ---- helpers shared by COPY FROM and COPY TO ---- */
 
 const bool *kl_wire__forced_columns(
     struct kl_pg *s, const struct kl_wire__forced *f, const struct kl_sink_col *cols, size_t n) {

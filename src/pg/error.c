@@ -1,10 +1,10 @@
-/* The fields of an ErrorResponse. See value.h.
+/* Builds the fields of an ErrorResponse. See value.h.
  *
- * Errors have no fields for names. A message names each thing after the word for it, as in `constraint "t_pkey"`, and
- * before any value that it quotes. */
+ * A kl_err has no fields for object names, so they are extracted from the message. This relies on messages naming each
+ * object directly after its kind, as in `constraint "t_pkey"`, and before any quoted value. */
 #include "pg/value.h"
 
-/* What stands in quotes after the first `word` of the message. */
+/* Returns the quoted name that follows the first occurrence of `word` in the message, or an empty slice. */
 static struct kl_slice name_after(struct kl_slice message, const char *word) {
     const char *at = memmem(message.ptr, message.len, word, strlen(word)), *end = message.ptr + message.len;
     const char *open = at != NULL ? at + strlen(word) : end;
@@ -13,7 +13,7 @@ static struct kl_slice name_after(struct kl_slice message, const char *word) {
     return close != NULL ? kl_slice(open + 1, (size_t)(close - open - 1)) : KL_SLICE_NONE;
 }
 
-/* The values of a key are the detail, where drivers look for them. */
+/* Moves the key values from the end of the message to the detail field, where drivers expect them. */
 static void split_detail(struct kl_pg_error *e) {
     const char *key = memmem(e->message.ptr, e->message.len, ": Key (", 7);
     if (key != NULL) {
@@ -29,8 +29,9 @@ void kl_pg_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql
     if (err->position > 0 && (size_t)err->position <= sql.len + 1) {
         ret->position = (int)kl_utf8_len(kl_slice_head(sql, (size_t)err->position - 1)) + 1;
     }
-    if (strncmp(ret->sqlstate, "23", 2) == 0) {                       /* integrity constraint violation */
-        const struct kl_slice lead = KL_S("Primary key violation: "); /* drivers match the rest from its start */
+    if (strncmp(ret->sqlstate, "23", 2) == 0) { /* integrity constraint violation */
+        /* strip this prefix, because drivers match the remaining text from its start */
+        const struct kl_slice lead = KL_S("Primary key violation: ");
         ret->message = kl_slice_from(ret->message, kl_slice_starts_with(ret->message, lead) ? lead.len : 0);
         split_detail(ret);
         ret->constraint = name_after(ret->message, "constraint ");

@@ -1,11 +1,11 @@
-/* Messages of live queries and topics on their way to the client: as rows of a SUBSCRIBE, or as notifications.
+/* Delivers messages from live queries and topics to the client, as the rows of a SUBSCRIBE or as notifications.
  *
- * They wait in the owner's queues (enum kl_pg_feed), which are bounded, and are taken only as fast as the client reads.
- * Both forms tell the same events:
+ * The messages wait in the owner's bounded queues (enum kl_pg_feed), and are dequeued only as fast as the client reads.
+ * Both forms report the same events:
  *
- *     reset      forget all rows: they come again
- *     snapshot   a row that was there, or after a resume one that has changed since
- *     ready      the client has all rows
+ *     reset      the client must discard all rows, which are then sent again
+ *     snapshot   a row that already existed or, after a resume, one that has changed in the meantime
+ *     ready      the client has received all existing rows
  *     insert, update, delete */
 #include "base/json.h"
 #include "pg/internal.h"
@@ -14,7 +14,7 @@
 
 struct event {
     const char *change;
-    struct kl_slice seq, row, old; /* empty: it has none */
+    struct kl_slice seq, row, old; /* the _seq, the row and the old values; each is empty if the event has none */
 };
 typedef void take_event(struct kl_pg *s, void *ctx, const struct event *e);
 
@@ -26,11 +26,12 @@ static bool is(struct kl_slice json, const char *text) {
     return json.len > 0 && kl_json_string_is(json, kl_slice_str(text));
 }
 
-/* A _seq is a string of digits. */
+/* Returns the digits of a _seq, which is encoded as a JSON string, or an empty slice if the value is not a string. */
 static struct kl_slice digits_of(struct kl_slice json) {
     return json.len > 2 && json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : KL_SLICE_NONE;
 }
 
+/* Calls `handler` for each row in the JSON array e.row, paired with the matching element of e.old. */
 static void tell_rows(struct kl_pg *s, struct event e, take_event *take, void *ctx) {
     struct kl_json_walk rows, olds;
     struct kl_slice key;
@@ -42,7 +43,8 @@ static void tell_rows(struct kl_pg *s, struct event e, take_event *take, void *c
     }
 }
 
-/* The messages are those of a WebSocket: api/messages.def. */
+/* Converts a live query message to events, and calls `handler` for each. The message has the WebSocket format that
+ * api/messages.def defines. */
 static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *take, void *ctx) {
     struct kl_slice rows = member(message, "rows"), control = member(message, "batch_control");
     struct kl_slice change = member(message, "change_type"), old = member(message, "old_values");
@@ -55,26 +57,29 @@ static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *ta
         const char *name = is(change, "insert") ? "insert" : is(change, "update") ? "update" : "snapshot";
         tell_rows(s, (struct event){.change = name, .row = rows, .old = old}, take, ctx);
     }
-    if (rows.len > 0 && is(member(control, "status"), "ready")) { /* the acknowledgement says so before the rows */
+    if (rows.len > 0 && is(member(control, "status"), "ready")) {
+        /* Requiring "rows" excludes the acknowledgment, which reports "ready" before the rows are sent. */
         take(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
     }
 }
 
-/* False: the message is no error. */
+/* Records an error message from a feed as the session's error. Returns false if the message is not an error. */
 static bool take_error(struct kl_pg *s, struct kl_slice message) {
     if (!is(member(message, "type"), "error")) {
         return false;
     }
     struct kl_slice text = kl_json_text(message, "message", &s->arena);
     struct kl_slice state = kl_json_text(message, "sqlstate", &s->arena);
-    bool is_own = state.len == 5 && !kl_slice_eq_str(state, "08P01"); /* which makes pools drop the connection */
+    /* 08P01 would make connection pools drop the connection */
+    bool is_own = state.len == 5 && !kl_slice_eq_str(state, "08P01");
     memcpy(s->request.sqlstate, is_own ? state.ptr : "55000", sizeof s->request.sqlstate);
     kl_wire__fail(s, s->request.sqlstate, "%.*s", KL_FMT(text));
     return true;
 }
 
-/* A subscription begins behind a request to the engine, whatever that asks. So it obeys its user's rate of queries,
- * and in a cluster it knows the tables and topics that were made through other servers. */
+/* Sends a trivial request to the engine, and then runs the step `start`. Doing this before each subscription applies
+ * the user's query rate limit, and in a cluster makes tables and topics that were created through other nodes
+ * visible. */
 static void take_turn(struct kl_pg *s, kl_wire__step *start) {
     struct kl_wire__statement *any = kl_wire__statement_new(s, KL_S(""), KL_S("SELECT 1"));
     kl_wire__then(s, start);
@@ -84,7 +89,8 @@ static void take_turn(struct kl_pg *s, kl_wire__step *start) {
     }
 }
 
-/* As the role that the session has set. Unqualified names are those of its search_path. */
+/* Starts a subscription as the session's current role. Unqualified names are resolved with the session's
+ * search_path. */
 static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subscription u) {
     struct kl_slice role = kl_wire__current(s)->role;
     struct kl_buf text = {0};
@@ -129,7 +135,8 @@ static void add_row(struct kl_pg *s, void *ctx, const struct event *e) {
     s->rc = s->rc == KL_OK ? sink->row(sink, row, kl_wire__err(s)) : s->rc;
 }
 
-/* False: there is none now. */
+/* Replaces the portal's rows with the events of the next queued message. Returns false if no message is queued and no
+ * error occurred. */
 static bool take_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_slice message = kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->o.ops->next_message(s->o.ctx, KL_PG_ROWS);
     kl_buf_clear(&p->result.rows);
@@ -150,7 +157,8 @@ void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     }
 }
 
-/* Waits for the first message, so that an error of the query is sent before its RowDescription. */
+/* Waits for the subscription's first message, so that an error in the query is reported before RowDescription is
+ * sent. */
 static void await_first(struct kl_pg *s) {
     if (!take_rows(s, s->live)) {
         kl_wire__then(s, await_first);
@@ -184,11 +192,13 @@ void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
 
 static size_t begin_notification(struct kl_pg *s, struct kl_slice channel) {
     size_t at = kl_wire__begin(&s->out, 'A');
-    kl_buf_be32(&s->out, 0); /* the sender: no connection is known */
+    kl_buf_be32(&s->out, 0); /* process id of the sender, which is unknown */
     kl_wire__put_string(&s->out, channel);
     return at;
 }
 
+/* Writes a NotificationResponse whose payload is the event as JSON. `ctx` points to the channel name. Skips "ready"
+ * events. */
 static void put_change(struct kl_pg *s, void *ctx, const struct event *e) {
     if (strcmp(e->change, "ready") == 0) {
         return;
@@ -208,6 +218,7 @@ static void put_change(struct kl_pg *s, void *ctx, const struct event *e) {
     kl_wire__finish(&s->out, at);
 }
 
+/* Writes one notification for each payload of a topic message, or for each event of a live query message. */
 static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct kl_slice message) {
     struct kl_slice payloads = member(message, "payloads"), key, quoted, text;
     struct kl_json_walk walk;
@@ -226,24 +237,28 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
     }
 }
 
-/* A client cannot be told that a channel has ended, and would wait for ever. So its connection ends. */
+/* Terminates the connection because a channel has failed. The protocol cannot report that a channel has ended, so the
+ * client would otherwise wait forever. */
 static void end_with_channel(struct kl_pg *s, struct kl_slice channel) {
     kl_err_prefix(kl_wire__err(s), "terminating connection: channel \"%.*s\" has ended", KL_FMT(channel));
     kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
 }
 
-/* Takes one message; false: there is none. *ret_answers: it is the first one of the channel `awaited`. */
+/* Processes one message of the notification feed, and returns false if there is none. Sets *ret_is_response if the
+ * message is the acknowledgment or error for the channel `awaited`. */
 static bool take_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_answers) {
     struct kl_slice message = s->o.ops->next_message(s->o.ctx, KL_PG_NOTIFICATIONS);
     kl_arena_reset(&s->arena);
     struct kl_slice channel = message.len > 0 ? kl_json_text(message, "subscription_id", &s->arena) : KL_SLICE_NONE;
     *ret_answers = false;
-    if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) { /* UNLISTEN has come first */
+    if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) {
+        /* the channel was removed by UNLISTEN in the meantime */
         return message.len > 0;
     }
     bool has_failed = take_error(s, message);
     *ret_answers = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
-    /* What comes before its answer was queued for an earlier LISTEN, perhaps of another role. */
+    /* Drop messages for the awaited channel that precede its acknowledgment. They were queued for an earlier LISTEN,
+     * possibly under another role. */
     if (!has_failed && !kl_slice_eq(channel, awaited)) {
         put_notifications(s, channel, message);
     } else if (has_failed && !*ret_answers) {
@@ -272,7 +287,8 @@ void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel) {
     }
 }
 
-/* LISTEN ends when nothing can be missed any more. What other channels have queued before that is sent meanwhile. */
+/* Waits until the new channel's subscription is acknowledged, so that no event after LISTEN completes is missed.
+ * Notifications that other channels queued earlier are sent in the meantime. */
 static void await_channel(struct kl_pg *s) {
     const struct kl_slice *channel = s->portal->state;
     bool answers = false;

@@ -1,8 +1,9 @@
-/* The extended protocol: Parse, Bind, Describe, Execute, Close. A function here leaves its error in s->rc; session.c
- * reports it and drops all messages up to the next Sync.
+/* Implements the extended query protocol: Parse, Bind, Describe, Execute and Close. The functions here leave errors in
+ * s->rc; session.c reports them and discards all messages up to the next Sync.
  *
- * A statement is described once, at Parse, and runs by its text: the engine's cache has the plan. Bind describes it
- * again only when definitions have changed, since drivers expect to hear there that its columns are others now. */
+ * A statement is described once, at Parse, and is executed by its text, because the engine caches the plan. Bind
+ * describes it again only if definitions have changed, since drivers expect changed result columns to be reported at
+ * Bind. */
 #include "pg/internal.h"
 
 /* ---- Parse ---- */
@@ -59,7 +60,7 @@ void kl_wire__parse(struct kl_pg *s, struct kl_reader *body) {
 
 /* ---- Bind ---- */
 
-/* The format codes of a Bind: none (all values are text), one for all values, or one for each. */
+/* The format codes of a Bind message: none (all values are text), one code for all values, or one code per value. */
 struct formats {
     struct kl_slice codes;
     size_t n;
@@ -82,6 +83,7 @@ static enum kl_rc read_formats(struct kl_pg *s, struct kl_reader *r, struct form
 
 static bool is_binary(const struct formats *f, size_t i) { return f->n > 0 && f->codes.ptr[f->n > 1 ? 2 * i + 1 : 1]; }
 
+/* Reads the parameter formats and values of a Bind message into portal `p`. */
 static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wire__portal *p) {
     const struct kl_description *d = &p->statement->description;
     struct formats formats;
@@ -110,6 +112,7 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
     return KL_OK;
 }
 
+/* Reads the result formats at the end of a Bind message, and sets the portal's result columns. */
 static enum kl_rc read_result_formats(struct kl_pg *s, struct kl_reader *r, struct kl_wire__portal *p) {
     const struct kl_description *d = &p->statement->description;
     struct formats formats;
@@ -174,7 +177,8 @@ void kl_wire__bind(struct kl_pg *s, struct kl_reader *body) {
 
 /* ---- Describe and Close ---- */
 
-/* 'S' or 'P'; else 0, with s->rc. */
+/* Reads the target of a Describe or Close message. Returns 'S' for a statement or 'P' for a portal, or returns 0 and
+ * sets s->rc. */
 static char read_target(struct kl_pg *s, struct kl_reader *body, const char *message, struct kl_slice *ret_name) {
     char kind = (char)kl_read_u8(body);
     *ret_name = kl_wire__read_string(body);
@@ -224,7 +228,8 @@ void kl_wire__close(struct kl_pg *s, struct kl_reader *body) {
 
 /* ---- Execute ---- */
 
-/* A portal that has failed has nothing to give, whatever savepoint the transaction goes back to. */
+/* Sends the portal's result after it has run. If it failed, marks it as having no rows, so that it returns none even
+ * after a rollback to a savepoint. */
 static void send_result(struct kl_pg *s) {
     if (s->rc == KL_OK) {
         s->rows_left = s->portal->result.has_rows ? s->rows_left : UINT64_MAX;

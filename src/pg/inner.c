@@ -1,4 +1,4 @@
-/* What commands with a query inside have in common: finding it, running it, and reading its rows. */
+/* Helpers for commands that contain a query: locating the query, executing it, and reading its rows. */
 #include "pg/internal.h"
 
 enum kl_rc kl_wire__take_until(struct kl_wire__words *w, const char *signs, struct kl_slice *ret) {
@@ -52,7 +52,7 @@ enum kl_rc kl_wire__keep_text(struct kl_pg *s, struct kl_buf *text, struct kl_ar
     return ret->ptr != NULL ? KL_OK : kl_wire__no_memory(s);
 }
 
-/* ---- running ---- */
+/* ---- execution ---- */
 
 struct kl_wire__portal *kl_wire__inner_portal(
     struct kl_pg *s, struct kl_slice sql, const struct kl_val *params, size_t n_params) {
@@ -64,7 +64,8 @@ struct kl_wire__portal *kl_wire__inner_portal(
     return p;
 }
 
-/* An error has a position only where the query is a part of the client's text. */
+/* Converts an error position in the inner query to a position in the enclosing statement. Clears the position if the
+ * query is not part of the client's text. */
 static void place_error(struct kl_pg *s) {
     struct kl_err *err = kl_wire__err(s);
     uintptr_t offset = (uintptr_t)s->request.part.sql.ptr - (uintptr_t)s->text.sql.ptr;
@@ -93,10 +94,11 @@ struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset) {
 }
 
 void kl_wire__read_row(struct kl_reader *r, struct kl_slice row) {
-    kl_reader_init(r, kl_slice_from(row, 7)); /* behind its letter, its length and the number of fields */
+    kl_reader_init(r, kl_slice_from(row, 7)); /* skip the message type, the length and the field count */
 }
 
-/* The array's element at text[*at], without its quotes; ptr NULL: NULL. `room` is as long as the text. */
+/* Reads the array element at text[*at] and advances *at. Returns the element without quotes and escapes, or a slice
+ * with a NULL pointer for NULL. The result is stored in `scratch`, which must be as long as `text`. */
 static struct kl_slice take_element(struct kl_slice text, size_t *at, char *room) {
     bool quoted = text.ptr[*at] == '"';
     size_t n = 0;
@@ -108,7 +110,8 @@ static struct kl_slice take_element(struct kl_slice text, size_t *at, char *room
     return !quoted && kl_slice_eq_str(kl_slice(room, n), "NULL") ? KL_SLICE_NONE : kl_slice(room, n);
 }
 
-/* An array as this server writes it, {1,NULL} or as a vector 1 2, becomes JSON again. Elements are cast later. */
+/* Converts an array in this server's text output format, such as {1,NULL} or the vector form 1 2, back to JSON. The
+ * elements are cast to their type later. */
 static void read_array(struct kl_type type, struct kl_slice text, char *room, struct kl_buf *json) {
     bool is_vector = !kl_pg_is_array(type), has_json = !is_vector && kl_pg_element_of(type).id == KL_T_JSON;
     kl_buf_puts(json, is_vector ? "[" : "");
@@ -126,7 +129,8 @@ static void read_array(struct kl_type type, struct kl_slice text, char *room, st
     kl_buf_puts(json, is_vector ? "]" : "");
 }
 
-/* A value's text is exact, so it can be read again and written in the other form. */
+/* Converts a field from the text format to the binary format, and appends it with its length. This is lossless, because
+ * the text format of a value is exact. */
 static enum kl_rc put_binary(
     struct kl_type type, struct kl_slice text, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     struct kl_val v;

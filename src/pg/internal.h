@@ -1,8 +1,10 @@
-/* Shared inside pg/. The functions stand by file, from the ground up: a file calls only those above it.
+/* Internal declarations of pg/. Functions are grouped by file, lowest layer first: a file calls only the files listed
+ * before it. They run on the session's thread, and report errors in s->rc.
  *
- * Work that may have to wait is a chain of steps. A function pushes the step that shall follow (kl_wire__then) and
- * calls what it needs, which may push steps of its own. session.c takes the newest step whenever the session does not
- * wait and its client has read enough. A step finds the outcome of what came before it in s->rc. */
+ * Asynchronous work is written as a chain of steps (continuations). A function pushes the step that should run next
+ * with kl_wire__then, and then starts an operation, which may push steps of its own. session.c pops and runs the newest
+ * step whenever the session is not waiting and its output buffer is not full. A step finds the result of the preceding
+ * operation in s->rc. */
 #ifndef KL_PG_INTERNAL_H
 #define KL_PG_INTERNAL_H
 
@@ -10,79 +12,83 @@
 #include "sql/lex/lex.h"
 #include "sql/settings/settings.h"
 
-#define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* unsent, past which the session stands still */
-#define KL_WIRE__REPORTED 13                     /* settings */
+#define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* amount of unsent output at which the session stops processing */
+#define KL_WIRE__REPORTED 13                     /* number of settings that are reported with ParameterStatus */
 #define KL_WIRE__COLUMNS_CHANGED "cached plan must not change result type"
 
 typedef void kl_wire__step(struct kl_pg *s);
 struct kl_wire__command;
 
-/* One statement inside the text that the client has sent. */
+/* The location of one statement within the SQL text that the client sent. */
 struct kl_wire__text {
-    struct kl_slice sent, sql;              /* sql is empty when there is no statement */
-    const struct kl_wire__command *command; /* NULL: it is the engine's */
+    struct kl_slice sent, sql; /* the client's whole text, and the statement within it (empty if there is none) */
+    /* the session command that runs the statement; NULL if the engine runs it */
+    const struct kl_wire__command *command;
 };
 
-/* A prepared statement. Portals keep it alive after its name is gone. */
+/* A prepared statement. It is reference-counted, so that portals can use it after it has been closed. */
 struct kl_wire__statement {
     unsigned refs;
-    struct kl_arena arena; /* has its texts and description, until it gets a name */
-    struct kl_buf packed;  /* has them then */
+    struct kl_arena arena; /* holds the name, text and description until they are packed */
+    struct kl_buf packed;  /* compact copy of the name, text and description of a named statement */
     struct kl_slice name;
     struct kl_wire__text text;
     struct kl_description description;
     bool is_described;
-    uint64_t catalog_version, changes; /* when it was described last; changes: as in struct kl_pg */
+    /* the catalog version and kl_pg.changes at the time the statement was last described */
+    uint64_t catalog_version, changes;
 };
 
-/* What DECLARE has said of a portal, and where FETCH has left it. */
+/* The cursor state of a portal: the options from DECLARE and the position after the last FETCH. */
 struct kl_wire__cursor {
     bool binary, no_scroll, holds;
     int64_t position, n_rows;
-    uint32_t *offsets; /* of some of its rows; NULL: they are not counted yet */
+    uint32_t *offsets; /* byte offsets of every 64th row; NULL until the rows have been counted */
 };
 
-/* A statement with its values, and then with its result. */
+/* A statement with bound parameter values and, once it has run, its result. */
 struct kl_wire__portal {
     struct kl_arena arena;
     struct kl_slice name;
-    struct kl_wire__statement *statement; /* NULL: of a simple Query */
+    struct kl_wire__statement *statement; /* the prepared statement; NULL if the portal was not created by Bind */
     struct kl_wire__text text;
     const struct kl_val *params;
     size_t n_params;
     bool has_run;
     struct kl_pg_result result;
-    size_t sent;     /* bytes of result.rows */
-    uint64_t serial; /* when it was opened */
+    size_t sent;     /* number of bytes of result.rows that have been sent */
+    uint64_t serial; /* value of kl_pg.serial when the portal was opened */
     struct kl_wire__cursor cursor;
-    void *state; /* of its command, from one step to the next */
+    void *state; /* private state that the running command keeps between steps */
 };
 
 struct kl_wire__savepoint {
     struct kl_wire__savepoint *below;
-    size_t settings; /* their mark */
-    uint64_t serial; /* the session's, when it was set */
+    size_t settings; /* mark of the settings (kl_settings_mark) to restore on ROLLBACK TO */
+    uint64_t serial; /* value of kl_pg.serial when the savepoint was created */
     char name[];
 };
 
 enum kl_wire__block { KL_WIRE__IDLE = 'I', KL_WIRE__BEGUN = 'T', KL_WIRE__FAILED = 'E' };
 struct kl_wire__transaction {
-    enum kl_wire__block block; /* IDLE: statements until the next Sync, or of one Query, are an implicit transaction */
-    bool spoiled;              /* the implicit one has had an error */
-    bool has_run;              /* a statement: its isolation level is fixed */
-    bool read_committed;       /* since then */
-    char id[40];               /* the engine's; empty: no statement has needed one yet */
+    /* The state of the transaction block. While it is IDLE, the statements of one Query message, or all statements up
+     * to the next Sync, form an implicit transaction. */
+    enum kl_wire__block block;
+    bool spoiled;        /* an error has occurred, so an implicit transaction must roll back */
+    bool has_run;        /* a statement has run, so the isolation level can no longer change */
+    bool read_committed; /* whether the isolation level is READ COMMITTED; valid if has_run is set */
+    char id[40];         /* the engine's transaction id; empty until a statement opens a transaction there */
     struct kl_wire__savepoint *savepoints;
-    uint64_t serial;    /* the session's, when the one before ended */
-    int64_t started_us; /* the value of now(); 0: it has not started */
+    uint64_t serial;    /* value of kl_pg.serial when the previous transaction ended */
+    int64_t started_us; /* start time of the transaction, which now() returns; 0 if it has not started */
 };
 
-/* What every statement needs of the settings. */
+/* Cached, parsed values of the settings that every statement needs. */
 struct kl_wire__current {
     uint64_t version;
     struct kl_arena arena;
-    struct kl_slice role; /* empty: the user's own */
-    uint64_t names;       /* a hash of role and search_path */
+    struct kl_slice role; /* the role from SET ROLE; empty if the session acts as the logged-in user */
+    uint64_t names;       /* hash of role and search_path, used to detect that either has changed */
     struct kl_slice *path;
     size_t n_path;
     bool read_committed, read_only, notices, warnings;
@@ -95,7 +101,7 @@ enum kl_wire__phase {
     KL_WIRE__SCRAM_FINAL,
     KL_WIRE__PASSWORD,
     KL_WIRE__READY,
-    KL_WIRE__ENDING, /* it still waits, or has a transaction */
+    KL_WIRE__ENDING, /* shutting down: must still finish a pending operation or roll back */
     KL_WIRE__OVER,
 };
 
@@ -105,223 +111,305 @@ struct kl_pg {
     kl_wire__step *steps[12];
     size_t n_steps;
     bool waits, runs;
-    bool pauses;       /* the next step looks for messages of a feed, and has found none: not again in this run */
-    unsigned requests; /* in this turn */
-    /* bytes */
+    bool pauses;       /* the next step found no feed message, and must not be retried in this kl_pg_run call */
+    unsigned requests; /* number of requests made in the current kl_pg_run call, which yields at a limit */
+    /* Input and output buffers */
     struct kl_buf in, out;
-    size_t in_at, in_needed; /* where the next message begins; its length, when it is not whole yet */
-    size_t out_at, out_due;  /* sent up to; to be sent up to */
+    size_t in_at, in_needed; /* offset of the next message in `in`; the bytes that it needs if it is incomplete */
+    size_t out_at, out_due;  /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
     struct kl_slice unsent;  /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
     struct kl_charge in_charge;
-    struct kl_charge out_charge; /* never refuses, because `out` is bounded and errors must still be sent */
-    struct kl_charge charge;     /* of all else; the engine's while it has a request */
-    /* who it is */
+    /* accounts for `out`; never fails, because `out` is bounded and errors must still be sent */
+    struct kl_charge out_charge;
+    struct kl_charge charge; /* accounts for all other memory; owned by the engine while it runs a request */
+    /* Identity of the client */
     struct kl_wire__startup *startup;
     struct kl_connection connection;
     struct kl_session who;
     struct kl_activity activity;
     char request_id[16];
-    /* settings */
+    /* Settings */
     struct kl_wire__current current;
-    uint64_t reported_version, reported[KL_WIRE__REPORTED]; /* hashes of the values that the client knows */
-    /* statements and portals; those without a name are not in the maps */
+    /* settings version and value hashes as last reported to the client */
+    uint64_t reported_version, reported[KL_WIRE__REPORTED];
+    /* Prepared statements and portals. The unnamed ones are not in the maps. */
     struct kl_map statements, portals;
     struct kl_wire__statement *unnamed_statement;
     struct kl_wire__portal *unnamed_portal, *spare_portal;
-    uint64_t changes; /* rises when names may have come to mean something else to this session alone */
+    uint64_t changes; /* incremented when name resolution may have changed for this session only */
     struct kl_wire__transaction transaction;
-    uint64_t serial;              /* rises with each portal and lock, so that a rollback can tell which are newer */
-    struct kl_wire__locks *locks; /* NULL: it has never asked for one */
-    struct kl_wire__portal *live; /* whose rows are those of a SUBSCRIBE, and do not end; or NULL */
-    struct kl_map channels;       /* that it listens on -> kl_wire__listener at that time */
-    /* the message under way */
-    struct kl_wire__copy_in *copy_in;     /* or NULL */
-    bool reads_copy;                      /* its steps wait for the next CopyData */
-    bool is_granted;                      /* the lock that it has asked for */
-    char where[192];                      /* the error has happened; empty: in the statement as a whole */
-    bool skips;                           /* everything up to Sync, after an error */
-    bool is_last;                         /* no other statement follows in the implicit transaction */
-    struct kl_wire__text text;            /* that an error is about */
-    struct kl_wire__statement *statement; /* that is being described; counted */
-    struct kl_wire__portal *portal;       /* that runs */
-    struct kl_wire__portal *helper;       /* of a query that a command runs for itself */
-    struct kl_slice bind;                 /* what is left of a Bind; in the portal's arena */
-    uint64_t rows_left, rows_sent;        /* of an Execute */
-    struct kl_slice savepoint;            /* that the statement names; in the same arena */
+    uint64_t serial;              /* incremented for each portal and lock, so that a rollback can identify newer ones */
+    struct kl_wire__locks *locks; /* advisory locks; NULL until the session first requests one */
+    struct kl_wire__portal *live; /* the portal of the running SUBSCRIBE, or NULL */
+    struct kl_map channels; /* maps each LISTEN channel to the kl_wire__listener value at the time of the LISTEN */
+    /* State of the message that is being processed */
+    struct kl_wire__copy_in *copy_in; /* state of the running COPY FROM STDIN, or NULL */
+    bool reads_copy;                  /* pending steps are suspended until the next CopyData message arrives */
+    bool is_granted;                  /* whether the last advisory lock or unlock call succeeded */
+    char where[192];                  /* context of the current error, such as a COPY line; empty if there is none */
+    bool skips;                       /* an error occurred, so messages are discarded until the next Sync */
+    bool is_last;                     /* the current statement is the last one of its implicit transaction */
+    struct kl_wire__text text;        /* the statement that error positions refer to */
+    struct kl_wire__statement *statement; /* the statement that is being described; holds a reference */
+    struct kl_wire__portal *portal;       /* the portal that is currently running */
+    struct kl_wire__portal *helper;       /* portal for an internal query that the current command runs */
+    struct kl_slice bind;                 /* the unparsed remainder of a Bind message; stored in the portal's arena */
+    uint64_t rows_left, rows_sent;        /* rows that the current Execute may still send, and rows that it has sent */
+    struct kl_slice savepoint; /* the savepoint name in the current statement; stored in the portal's arena */
     struct {
         struct kl_arena arena;
         struct kl_slice sent;
         struct kl_stmt_text *list;
         size_t n, i;
     } query;
-    enum kl_rc rc;         /* with request.x.err */
-    const char *sqlstate;  /* NULL: the error tells */
-    struct kl_arena arena; /* of the request */
+    enum kl_rc rc;         /* result of the last operation; the error details are in request.x.err */
+    const char *sqlstate;  /* SQLSTATE of the current error; NULL to derive it from the error itself */
+    struct kl_arena arena; /* memory of the current engine request */
     struct kl_pg_request request;
 };
 
+/* Returns the session's error object, which holds the details of s->rc. */
 static inline struct kl_err *kl_wire__err(struct kl_pg *s) { return &s->request.x.err; }
 
 /* ==== step.c ==== */
+/* Pushes a step. Steps run in reverse order of pushing. */
 void kl_wire__then(struct kl_pg *s, kl_wire__step *step);
-/* The next step waits for kl_wire__resume. Nothing of the session may be touched after that call: it may be gone. */
+/* Suspends the session until kl_wire__resume is called. */
 void kl_wire__wait(struct kl_pg *s);
+/* Resumes a suspended session. The caller must not access the session afterward, because it may have been freed. */
 void kl_wire__resume(struct kl_pg *s);
-/* Sets s->rc, and returns it. */
+/* Records an error with the given SQLSTATE and message. Sets s->rc and returns it. */
 enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Records an allocation failure: 53200 if the memory budget rejected the allocation, otherwise 54000. Returns s->rc. */
 enum kl_rc kl_wire__no_memory(struct kl_pg *s);
 
-/* ==== message.c: what the server says, and the fields of what it is told ==== */
-size_t kl_wire__begin(struct kl_buf *out, char type); /* returns what kl_wire__finish needs */
+/* ==== message.c: writing backend messages and reading the fields of frontend messages ==== */
+/* Starts a message of the given type. Returns the offset of its length field, for kl_wire__finish. */
+size_t kl_wire__begin(struct kl_buf *out, char type);
+/* Completes a message by filling in its length field at offset `at`. */
 void kl_wire__finish(struct kl_buf *out, size_t at);
+/* Appends a NUL-terminated string. If `text` contains a NUL, it is truncated there. */
 void kl_wire__put_string(struct kl_buf *out, struct kl_slice text);
-void kl_wire__put_empty(struct kl_pg *s, char type); /* a message without a body */
-/* Sends whole messages of any size, in pieces as the client reads them. The caller must push a step, and write nothing
- * else until it runs; the bytes must stay valid until then. */
+void kl_wire__put_empty(struct kl_pg *s, char type); /* Writes a message that has no body. */
+/* Sends complete messages of any size, in pieces as the client reads them. The caller must push a step and write
+ * nothing else until that step runs. The bytes must stay valid until then. */
 void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages);
+/* Writes a RowDescription message. `binary` has one flag per column, or is NULL if all columns use the text format. */
 void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary);
+/* Writes a CommandComplete message with the given command tag. */
 void kl_wire__put_complete(struct kl_pg *s, const char *tag);
-void kl_wire__put_error(struct kl_pg *s, const char *severity); /* s->rc, which is KL_OK again afterwards */
+/* Writes the current error as an ErrorResponse, flushes it, and resets s->rc to KL_OK. */
+void kl_wire__put_error(struct kl_pg *s, const char *severity);
+/* Writes a NoticeResponse, unless client_min_messages suppresses notices. */
 void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message);
+/* Marks all buffered output as ready to be sent. */
 static inline void kl_wire__flush(struct kl_pg *s) { s->out_due = s->out.len; }
+/* Reads a NUL-terminated string. If there is no terminator, marks the reader as failed and returns an empty string. */
 struct kl_slice kl_wire__read_string(struct kl_reader *r);
-struct kl_slice kl_wire__read_field(struct kl_reader *r);                 /* with its length in front; ptr NULL: NULL */
-enum kl_rc kl_wire__read_end(struct kl_pg *s, const struct kl_reader *r); /* 08P01 unless all was there, and no more */
+/* Reads a length-prefixed field. Returns a slice with a NULL pointer for SQL NULL. */
+struct kl_slice kl_wire__read_field(struct kl_reader *r);
+/* Fails with SQLSTATE 08P01 if the message was truncated or has unread bytes. */
+enum kl_rc kl_wire__read_end(struct kl_pg *s, const struct kl_reader *r);
 
 /* ==== result.c ==== */
-void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena); /* keeps r->rows */
+/* Initializes an empty result that allocates from `arena`. The buffer r->rows is cleared and reused. */
+void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena);
 
-/* ==== settings.c: what the settings mean to a session ==== */
+/* ==== settings.c: the settings that affect the session ==== */
+/* Returns the cached settings, after refreshing them if any setting has changed. */
 const struct kl_wire__current *kl_wire__current(struct kl_pg *s);
-struct kl_slice kl_wire__namespace(struct kl_pg *s); /* of unqualified names */
-void kl_wire__report_settings(struct kl_pg *s);      /* ParameterStatus for those that have changed */
+/* Returns the namespace in which unqualified names are resolved, according to search_path. */
+struct kl_slice kl_wire__namespace(struct kl_pg *s);
+/* Writes a ParameterStatus message for each reported setting that has changed. */
+void kl_wire__report_settings(struct kl_pg *s);
 
-/* ==== portal.c: statements and portals, by name ==== */
-/* These return NULL with s->rc set. A new statement has no name until it is added; a new portal has its own at once. */
+/* ==== portal.c: prepared statements and portals. Functions that return NULL also set s->rc ==== */
+/* Creates a statement with copies of `name` and `sent`, and one reference. It cannot be found by name until
+ * kl_wire__statement_add is called. Returns NULL on error. */
 struct kl_wire__statement *kl_wire__statement_new(struct kl_pg *s, struct kl_slice name, struct kl_slice sent);
+/* Returns the prepared statement with this name without adding a reference, or NULL if it does not exist. */
 struct kl_wire__statement *kl_wire__statement_find(struct kl_pg *s, struct kl_slice name);
+/* Creates a portal and registers it under `name`. An empty name replaces the unnamed portal. Returns NULL on error. */
 struct kl_wire__portal *kl_wire__portal_open(struct kl_pg *s, struct kl_slice name);
+/* Returns the portal with this name, or NULL if it does not exist. */
 struct kl_wire__portal *kl_wire__portal_find(struct kl_pg *s, struct kl_slice name);
-void kl_wire__statement_add(struct kl_pg *s, struct kl_wire__statement *st); /* takes the reference */
-void kl_wire__statement_unref(struct kl_wire__statement *st);                /* accepts NULL */
-void kl_wire__statement_close(struct kl_pg *s, struct kl_slice name);        /* one that is not there is fine */
-void kl_wire__statements_close(struct kl_pg *s);                             /* all that have a name */
-void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name);           /* the same */
-void kl_wire__portals_close(struct kl_pg *s);                                /* all but s->portal */
-void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial);         /* of those, the ones opened after it */
-void kl_wire__portals_end(struct kl_pg *s);                                  /* of those, all but cursors WITH HOLD */
-void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p);    /* its SUBSCRIBE, if it has one */
-/* One that no name finds. */
+/* Registers the statement under its name, and takes over the caller's reference. */
+void kl_wire__statement_add(struct kl_pg *s, struct kl_wire__statement *st);
+/* Releases a reference, and frees the statement if it was the last one. Accepts NULL. */
+void kl_wire__statement_unref(struct kl_wire__statement *st);
+/* Closes the prepared statement with this name, if it exists. */
+void kl_wire__statement_close(struct kl_pg *s, struct kl_slice name);
+void kl_wire__statements_close(struct kl_pg *s);                   /* Closes all named prepared statements. */
+void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name); /* Closes the portal with this name, if it exists. */
+void kl_wire__portals_close(struct kl_pg *s);                      /* Closes all portals except s->portal. */
+/* Closes the portals that were opened after `serial`, except s->portal. */
+void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial);
+void kl_wire__portals_end(struct kl_pg *s); /* Closes all portals except s->portal and cursors declared WITH HOLD. */
+/* Ends the running SUBSCRIBE if it belongs to portal `p`. */
+void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p);
+/* Creates a portal that is not registered under any name. The caller owns it. */
 struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s);
-void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p); /* accepts NULL */
+/* Frees a portal that is not registered, and ends its SUBSCRIBE if it has one. Accepts NULL. */
+void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p);
 
-/* ==== request.c: statements for the engine; each is a step's last call ==== */
+/* ==== request.c: requests to the engine. A function that submits one must be the last call of its step ==== */
+/* Executes the portal's statement in the session's transaction. The result is written to p->result. */
 void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p);
-/* Describes st->text. Of one that was described before: 0A000 when its columns have changed. */
+/* Requests the parameter and column types of st->text from the engine. If the statement was described before and its
+ * columns have changed, fails with SQLSTATE 0A000. */
 void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st);
+/* Returns whether the statement's result columns may have changed since it was last described. */
 bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st);
-/* Runs `sql`, which is copied, in a new s->helper. */
+/* Executes a copy of `sql` in a new helper portal, s->helper. */
 void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql);
-void kl_wire__exec_end(struct kl_pg *s, bool commit); /* COMMIT or ROLLBACK of the engine's transaction */
+void kl_wire__exec_end(struct kl_pg *s, bool commit); /* Commits or rolls back the engine's transaction. */
 
-/* ==== locks.c: advisory locks. All may push steps; only the first can fail ==== */
-void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bool for_transaction); /* is_granted */
-bool kl_wire__unlock(struct kl_pg *s, struct kl_advisory_lock lock); /* false: the session does not hold it */
+/* ==== locks.c: advisory locks. These functions may push steps; only kl_wire__lock can fail ==== */
+/* Acquires a session-level or transaction-level lock, optionally waiting for it. The outcome is stored in
+ * s->is_granted. */
+void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bool for_transaction);
+/* Releases one session-level acquisition of the lock. Returns false if the session does not hold it. */
+bool kl_wire__unlock(struct kl_pg *s, struct kl_advisory_lock lock);
+/* Releases all session-level locks. */
 void kl_wire__unlock_session(struct kl_pg *s);
-void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial); /* those of the transaction */
+/* Releases the transaction-level locks that were acquired after `serial`. */
+void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial);
+/* Releases all locks when the session ends. */
 void kl_wire__unlock_at_end(struct kl_pg *s);
-void kl_wire__locks_free(struct kl_wire__locks *k); /* accepts NULL */
+/* Frees the session's lock state without releasing the locks. Accepts NULL. */
+void kl_wire__locks_free(struct kl_wire__locks *k);
 
 /* ==== transaction.c ==== */
-/* Ends the transaction, whichever it is. A rollback leaves s->rc at KL_OK. */
+/* Commits the current transaction, whether explicit or implicit. May push steps. */
 void kl_wire__commit(struct kl_pg *s);
+/* Rolls back the current transaction, whether explicit or implicit. May push steps, and leaves s->rc at KL_OK. */
 void kl_wire__roll_back(struct kl_pg *s);
+/* Frees the savepoints that are newer than `until`, or all savepoints if it is NULL. */
 void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *until);
-void kl_wire__report_error(struct kl_pg *s); /* s->rc goes to the client, and the transaction has failed */
-/* Fails, and sets s->rc, if it is too late in the transaction to change this setting to this value. */
+/* Sends the error in s->rc to the client, and marks the transaction as failed. */
+void kl_wire__report_error(struct kl_pg *s);
+/* Fails, and sets s->rc, if the transaction has already run a statement and can no longer change this setting to this
+ * value. */
 enum kl_rc kl_wire__check_mode(struct kl_pg *s, struct kl_slice name, struct kl_slice value);
 /* Returns the start time of the transaction. The first call in a transaction reads the clock. */
 int64_t kl_wire__transaction_start(struct kl_pg *s);
+/* Shows the session as active in pg_stat_activity, with `sql` as its query. */
 void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql);
-void kl_wire__ready(struct kl_pg *s); /* ends an implicit transaction, then says ReadyForQuery */
+/* Ends the implicit transaction, if there is one, and then sends ReadyForQuery. */
+void kl_wire__ready(struct kl_pg *s);
 
-/* ==== words.c: reading the statements that a session runs itself ==== */
+/* ==== parser.c: parsing the statements that the session runs itself ==== */
 struct kl_wire__words {
     struct kl_pg *s;
     struct kl_lexer scan;
-    struct kl_tok tok; /* the next one */
+    struct kl_tok tok; /* the lookahead token, which has not been consumed yet */
 };
+/* Initializes the parser over `sql`, which is borrowed, and reads the first token. */
 void kl_wire__words_init(struct kl_wire__words *w, struct kl_pg *s, struct kl_slice sql);
+/* Consumes the lookahead token and reads the next one. */
 void kl_wire__advance(struct kl_wire__words *w);
-bool kl_wire__take(struct kl_wire__words *w, const char *words); /* all of them, or none */
+/* Consumes the space-separated keywords and returns true if all of them match. Otherwise consumes nothing. */
+bool kl_wire__take(struct kl_wire__words *w, const char *words);
+/* Consumes the next token and returns true if it is the given punctuation or operator character. */
 bool kl_wire__take_sign(struct kl_wire__words *w, char sign);
+/* Parses a quoted or unquoted identifier, allocating from `arena` as needed. Any other token is a syntax error. */
 enum kl_rc kl_wire__take_name(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+/* Reports a syntax error unless the parser is at the end of the statement. */
 enum kl_rc kl_wire__need_end(struct kl_wire__words *w);
+/* Records a syntax error at the lookahead token, and returns s->rc. */
 enum kl_rc kl_wire__syntax_error(struct kl_wire__words *w);
-/* The statements of a text that the client has sent; there may be none. */
+/* Checks that the client's text is valid UTF-8, and splits it into statements. The list may be empty. */
 enum kl_rc kl_wire__split(
     struct kl_pg *s, struct kl_slice sent, struct kl_arena *arena, struct kl_stmt_text **ret, size_t *ret_n);
 
-/* ==== inner.c: commands with a query inside ==== */
-/* The text before the first of `signs` that stands in no parentheses. That sign is not taken. */
+/* ==== inner.c: helpers for commands that contain a query ==== */
+/* Consumes and returns the text before the first character of `signs` that is outside parentheses and brackets. That
+ * character is not consumed. It is a syntax error if the character is missing or the text is empty. */
 enum kl_rc kl_wire__take_until(struct kl_wire__words *w, const char *signs, struct kl_slice *ret);
+/* Parses a string literal and returns its value, allocating from `arena` as needed. */
 enum kl_rc kl_wire__take_string(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+/* Returns the statement text from the lookahead token to the end, without consuming it. */
 struct kl_slice kl_wire__rest(const struct kl_wire__words *w);
+/* Returns whether the lookahead token starts a query: SELECT, WITH, VALUES, TABLE or a parenthesis. */
 bool kl_wire__is_query(const struct kl_wire__words *w);
-void kl_wire__put_name(struct kl_buf *out, struct kl_slice name); /* in quotes */
-/* Moves the text into the arena. */
+/* Appends `name` as a double-quoted SQL identifier. */
+void kl_wire__put_name(struct kl_buf *out, struct kl_slice name);
+/* Copies the contents of `text` into the arena and frees the buffer. Fails if either has run out of memory. */
 enum kl_rc kl_wire__keep_text(struct kl_pg *s, struct kl_buf *text, struct kl_arena *arena, struct kl_slice *ret);
-/* A new s->helper, which borrows its text and values. */
+/* Replaces s->helper with a new portal, which borrows `sql` and `params`, and returns it. */
 struct kl_wire__portal *kl_wire__inner_portal(
     struct kl_pg *s, struct kl_slice sql, const struct kl_val *params, size_t n_params);
-void kl_wire__exec_inner(struct kl_pg *s, struct kl_wire__portal *p); /* in the session's transaction */
+/* Executes a command's inner query in the session's transaction, and maps error positions to the client's text. */
+void kl_wire__exec_inner(struct kl_pg *s, struct kl_wire__portal *p);
+/* Describes a command's inner query `sql` into st->description, and maps error positions to the client's text. */
 void kl_wire__describe_inner(struct kl_pg *s, struct kl_wire__statement *st, struct kl_slice sql);
-struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset); /* a DataRow */
-void kl_wire__read_row(struct kl_reader *r, struct kl_slice row);             /* for kl_wire__read_field */
-/* The body of a DataRow again, with those fields in binary that `binary` names, unless it is NULL. Resets s->arena. */
+/* Returns the DataRow message that starts at `offset` in the result. */
+struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset);
+/* Positions the reader at the first field of a DataRow message, for use with kl_wire__read_field. */
+void kl_wire__read_row(struct kl_reader *r, struct kl_slice row);
+/* Appends the body of a DataRow message to `out`, converting the text fields flagged in `binary` to the binary format.
+ * `binary` may be NULL. Resets s->arena. */
 enum kl_rc kl_wire__put_fields(
     struct kl_pg *s, const struct kl_pg_result *from, struct kl_slice row, const bool *binary, struct kl_buf *out);
-const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n); /* NULL: no memory */
-bool kl_wire__has_stopped(struct kl_pg *s); /* by an error or a cancel request; s->rc says which */
+/* Returns an array of `n` flags that are all true, or NULL if the arena is out of memory. */
+const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n);
+/* Returns whether the statement has failed or was canceled. If so, s->rc holds the error. */
+bool kl_wire__has_stopped(struct kl_pg *s);
 
 /* ==== events.c: live queries and topics ==== */
 #define KL_WIRE__CHANNEL_HINT                                                                                          \
     "A channel is a table, a query, or for service accounts a topic: LISTEN \"app.todos\", "                           \
     "LISTEN \"SELECT * FROM app.todos WHERE done\"."
-void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p); /* which becomes s->live */
-/* In place of the rows of s->live, which are all sent. Without any, the session pauses before its next step. */
+/* Starts the SUBSCRIBE statement of portal `p`, which becomes s->live. */
+void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p);
+/* Replaces the rows of s->live, which must all have been sent, with the rows of the next event message. If there is
+ * none, the session pauses before its next step. */
 void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p);
-void *kl_wire__listener(struct kl_pg *s);                         /* stands for the current role; never NULL */
-void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel);  /* which is in the arena of s->portal */
-void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel); /* ptr NULL: all */
-bool kl_wire__send_notifications(struct kl_pg *s);                /* false: there are none, or it is not idle */
+/* Returns an opaque, non-NULL value that identifies the session's current role. */
+void *kl_wire__listener(struct kl_pg *s);
+/* Starts listening on a channel. `channel` must be in the arena of s->portal. */
+void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel);
+/* Stops listening on a channel, or on all channels if channel.ptr is NULL. */
+void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel);
+/* Sends the notifications of one queued message. Returns false if there is none, or if the session is not idle. */
+bool kl_wire__send_notifications(struct kl_pg *s);
 
-/* ==== copy_in.c; the rest of COPY is in copy.h ==== */
-void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body); /* while s->reads_copy */
+/* ==== copy_in.c; the other COPY functions are declared in copy.h ==== */
+/* Handles a frontend message that arrives during COPY FROM STDIN, while s->reads_copy is set. */
+void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body);
+/* Frees the state of the running COPY FROM STDIN, if there is one. */
 void kl_wire__copy_in_free(struct kl_pg *s);
 
-/* ==== command_*.c: statements that a session runs itself. Functions get the words behind the first ones ==== */
+/* ==== command_*.c: statements that the session runs itself. The parser is positioned after the leading keywords
+ * ==== */
 struct kl_wire__command {
-    const char *words; /* that it begins with */
-    /* Sets p->result, or s->rc; may push steps. The tag is the one below until it writes another. */
+    const char *words; /* the keywords that the statement starts with, separated by spaces */
+    /* Runs the command, and sets p->result or s->rc. May push steps. The command tag defaults to `tag`. */
     void (*run)(struct kl_wire__words *w, struct kl_wire__portal *p);
     const char *tag;
-    bool (*matches)(struct kl_wire__words *w); /* false: the statement is the engine's; NULL: it always matches */
-    /* Sets the columns, from the arena. NULL: it has no rows. */
+    /* Returns false if the engine should run the statement instead. If NULL, the command always matches. */
+    bool (*matches)(struct kl_wire__words *w);
+    /* Describes the result columns, allocating from the arena. NULL if the command returns no rows. */
     enum kl_rc (*describe)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
-    /* The query whose parameters are the statement's. NULL: it has no use for any. */
+    /* Returns the inner query that determines the statement's parameter types. NULL if the command uses no
+     * parameters. */
     enum kl_rc (*query)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
-    bool ends_failed; /* it runs in a transaction that has failed */
+    bool ends_failed; /* the command is allowed in a failed transaction block */
 };
 typedef void kl_wire__run_command(struct kl_wire__words *w, struct kl_wire__portal *p);
 kl_wire__run_command kl_wire__run_begin, kl_wire__run_commit, kl_wire__run_rollback, kl_wire__run_savepoint,
     kl_wire__run_release, kl_wire__run_set_transaction, kl_wire__run_set_characteristics;
 kl_wire__run_command kl_wire__run_set, kl_wire__run_reset, kl_wire__run_show, kl_wire__run_discard;
+/* Returns whether the session runs this SET statement, which it does for all but SET CONSTRAINTS. */
 bool kl_wire__is_set(struct kl_wire__words *w);
+/* Returns whether this SHOW statement refers to settings, as opposed to a listing such as SHOW TABLES. */
 bool kl_wire__is_show(struct kl_wire__words *w);
+/* Parses a SHOW statement and describes its result columns. */
 enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
 kl_wire__run_command kl_wire__run_prepare, kl_wire__run_execute, kl_wire__run_deallocate;
+/* Returns whether this EXECUTE statement runs a prepared statement, as opposed to EXECUTE AS. */
 bool kl_wire__is_execute(struct kl_wire__words *w);
+/* Describes the result columns of the prepared statement that EXECUTE names, if that statement exists. */
 enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
 typedef enum kl_rc kl_wire__describe_command(
     struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
@@ -331,25 +419,34 @@ kl_wire__run_command kl_wire__run_declare, kl_wire__run_fetch, kl_wire__run_move
 kl_wire__describe_command kl_wire__describe_fetch, kl_wire__describe_subscribe, kl_wire__describe_call;
 kl_wire__find_query kl_wire__query_of_declare, kl_wire__query_of_copy, kl_wire__query_of_subscribe,
     kl_wire__query_of_call;
+/* Returns whether the session runs this COPY statement, which it does unless the source or target is a STORAGE. */
 bool kl_wire__is_copy(struct kl_wire__words *w);
+/* Returns whether this query calls an advisory lock function or pg_notify. */
 bool kl_wire__is_call(struct kl_wire__words *w);
-void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload); /* which stay while it runs */
+/* Publishes `payload` to the topic named by `channel`. Both must stay valid until the engine request completes. */
+void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload);
 
-/* ==== command.c: who runs a statement ==== */
+/* ==== command.c: dispatching a statement to the session or the engine ==== */
+/* Returns the session command that runs `sql`, or NULL if the engine runs it. */
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql);
-enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *text); /* 25P02 */
+/* Fails with SQLSTATE 25P02 if the transaction block has failed and the statement is not allowed in that state. */
+enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *text);
+/* Describes the parameters and columns of a statement, whether the session or the engine runs it. May push steps. */
 void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st);
-void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p); /* which is s->portal */
-/* Sends at most s->rows_left rows of s->portal, and then its end. A step. */
+/* Runs the statement of portal `p`, which must be s->portal. May push steps. */
+void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p);
+/* Sends at most s->rows_left rows of s->portal, followed by CommandComplete or PortalSuspended. Can be used as a
+ * step. */
 void kl_wire__send_rows(struct kl_pg *s);
 
-/* ==== query.c, extended.c: the client's messages. A body is gone after the call ==== */
+/* ==== query.c, extended.c: handlers of frontend messages. The message body is valid only during the call ==== */
 typedef void kl_wire__take_message(struct kl_pg *s, struct kl_reader *body);
 kl_wire__take_message kl_wire__query;
 kl_wire__take_message kl_wire__parse, kl_wire__bind, kl_wire__describe_message, kl_wire__execute, kl_wire__close;
 
-/* ==== startup.c: from the first byte to the login ==== */
+/* ==== startup.c: connection startup and authentication ==== */
 kl_wire__take_message kl_wire__start, kl_wire__authenticate;
-void kl_wire__startup_free(struct kl_wire__startup *u); /* accepts NULL */
+/* Frees the startup state, and wipes the SCRAM keys in it. Accepts NULL. */
+void kl_wire__startup_free(struct kl_wire__startup *u);
 
 #endif

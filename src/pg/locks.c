@@ -1,13 +1,13 @@
-/* The advisory locks of one session: how often it has taken each, and until when it holds it. Its owner hears only of
- * the first taking and the last release. */
+/* Tracks the advisory locks of one session: how many times each was acquired, and whether it is held for the session or
+ * the transaction. The session's owner is called only for the first acquisition and the last release of a lock. */
 #include "pg/internal.h"
 
 #include <stdlib.h>
 
 struct hold {
     struct kl_advisory_lock lock;
-    uint64_t count;  /* for the session */
-    uint64_t serial; /* when the transaction took it first; 0: it has not */
+    uint64_t count;  /* number of session-level acquisitions */
+    uint64_t serial; /* kl_pg.serial at the first transaction-level acquisition; 0 if there is none */
 };
 
 struct kl_wire__locks {
@@ -15,7 +15,7 @@ struct kl_wire__locks {
     size_t n, cap;
     struct kl_buf held;
     struct kl_pg_locking request;
-    bool for_transaction; /* the one that is wanted */
+    bool for_transaction; /* whether the pending request is for a transaction-level lock */
 };
 
 void kl_wire__locks_free(struct kl_wire__locks *k) {
@@ -28,6 +28,8 @@ void kl_wire__locks_free(struct kl_wire__locks *k) {
 
 void kl_pg_locked(struct kl_pg *s) { kl_wire__resume(s); }
 
+/* Sends the list of held locks and an optional lock request to the session's owner, and suspends the session until the
+ * owner responds. */
 static void claim(struct kl_pg *s, enum kl_advisory_wish wish, struct kl_advisory_lock wanted) {
     struct kl_wire__locks *k = s->locks;
     const struct kl_wire__current *c = kl_wire__current(s);
@@ -55,7 +57,7 @@ static struct hold *find_hold(struct kl_wire__locks *k, struct kl_advisory_lock 
     return NULL;
 }
 
-/* ---- taking ---- */
+/* ---- acquiring ---- */
 
 static void count_hold(struct kl_pg *s, struct hold *h, bool for_transaction) {
     h->count += !for_transaction;
@@ -63,6 +65,7 @@ static void count_hold(struct kl_pg *s, struct hold *h, bool for_transaction) {
     s->is_granted = true;
 }
 
+/* Runs when a lock request completes. Records a granted lock, or converts a failure to the session's error. */
 static void take_outcome(struct kl_pg *s) {
     struct kl_wire__locks *k = s->locks;
     switch (k->request.outcome) {
@@ -153,7 +156,8 @@ void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial) {
     }
 }
 
-/* Also when it knows of none: one may have been granted while the session was ending. */
+/* The empty claim is sent even if the session has no locks on record, because one may have been granted while the
+ * session was ending. */
 void kl_wire__unlock_at_end(struct kl_pg *s) {
     if (s->locks != NULL) {
         s->locks->n = 0;

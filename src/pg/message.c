@@ -1,5 +1,5 @@
-/* Writes the server's messages, reads the client's. A message is a letter, its length with the length's own four
- * bytes, and its body; integers are big-endian, strings end with a NUL. */
+/* Writes backend messages and reads frontend messages. A message consists of a type byte, a four-byte length that
+ * includes itself, and a body. Integers are big-endian, and strings are NUL-terminated. */
 #include "pg/internal.h"
 
 #include <stdio.h>
@@ -18,7 +18,7 @@ void kl_wire__finish(struct kl_buf *out, size_t at) {
     }
 }
 
-/* A NUL inside it would end the field, and make the rest a field of its own. */
+/* The text is truncated at an embedded NUL, because the client would read the remainder as a separate field. */
 void kl_wire__put_string(struct kl_buf *out, struct kl_slice text) {
     kl_buf_append(out, text.ptr, text.len > 0 ? strnlen(text.ptr, text.len) : 0);
     kl_buf_putc(out, '\0');
@@ -27,7 +27,8 @@ void kl_wire__put_string(struct kl_buf *out, struct kl_slice text) {
 void kl_wire__put_empty(struct kl_pg *s, char type) { kl_buf_append(&s->out, (char[]){type, 0, 0, 0, 4}, 5); }
 
 void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages) {
-    struct kl_slice piece = kl_slice_head(messages, 2 * KL_WIRE__OUTPUT_BYTES); /* splits only large rows */
+    /* large enough that only large rows are split */
+    struct kl_slice piece = kl_slice_head(messages, 2 * KL_WIRE__OUTPUT_BYTES);
     kl_buf_slice(&s->out, piece);
     s->unsent = kl_slice_from(messages, piece.len);
 }
@@ -39,7 +40,7 @@ void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_
     for (size_t i = 0; i < n; i++) {
         struct kl_pg_field field = kl_pg_field_of(cols[i].type);
         kl_wire__put_string(out, cols[i].name);
-        kl_buf_be32(out, 0); /* table and column that it comes from: not said */
+        kl_buf_be32(out, 0); /* the source table OID and column number are not reported */
         kl_buf_be16(out, 0);
         kl_buf_be32(out, field.oid);
         kl_buf_be16(out, (uint16_t)field.len);
@@ -57,7 +58,8 @@ void kl_wire__put_complete(struct kl_pg *s, const char *tag) {
 
 /* ---- errors and notices ---- */
 
-/* Messages quote what the client has sent, and drivers take them for UTF-8. */
+/* Appends one field of an error or notice, unless it is empty. Messages can quote client input and drivers decode them
+ * as UTF-8, so in text that is not valid UTF-8, all non-ASCII bytes are replaced with '?'. */
 static void put_field(struct kl_buf *out, char code, struct kl_slice text) {
     if (text.len == 0) {
         return;
@@ -70,6 +72,7 @@ static void put_field(struct kl_buf *out, char code, struct kl_slice text) {
     }
 }
 
+/* Writes an ErrorResponse (type 'E') or a NoticeResponse (type 'N'). */
 static void put_report(struct kl_buf *out, char type, const char *severity, const struct kl_pg_error *e) {
     size_t at = kl_wire__begin(out, type);
     char position[16];
@@ -87,14 +90,15 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     put_field(out, 't', e->table);
     put_field(out, 'c', e->column);
     put_field(out, 'n', e->constraint);
-    if (kl_slice_eq_str(e->message, KL_WIRE__COLUMNS_CHANGED)) { /* by which pgjdbc and asyncpg know to prepare again */
+    if (kl_slice_eq_str(e->message, KL_WIRE__COLUMNS_CHANGED)) {
+        /* pgjdbc and asyncpg prepare the statement again when they see this routine name. */
         put_field(out, 'R', KL_S("RevalidateCachedQuery"));
     }
     kl_buf_putc(out, '\0');
     kl_wire__finish(out, at);
 }
 
-/* Logs the session's error if it is internal. Running out of the user's own memory budget is not. */
+/* Logs the session's error if it is an internal error. Exhausting the user's memory budget does not count as one. */
 static void log_error(struct kl_pg *s) {
     char connection[32];
     if (s->rc != KL_E_NOMEM || s->charge.refused == 0) {
@@ -135,12 +139,13 @@ void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message) {
     }
 }
 
-/* The engine may have the session's own error, and is told to give it back soon. */
+/* This function does not use the session's error object, because the engine may be running a request with it. Canceling
+ * that request makes the engine return soon. */
 void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
     if (s->phase >= KL_WIRE__ENDING) {
         return;
     }
-    if (sqlstate != NULL && s->unsent.len == 0) { /* no error can follow a partial message */
+    if (sqlstate != NULL && s->unsent.len == 0) { /* an error cannot follow a partially written message */
         put_report(
             &s->out, 'E', "FATAL", &(struct kl_pg_error){.sqlstate = sqlstate, .message = kl_slice_str(message)});
     }

@@ -1,11 +1,13 @@
-/* PostgreSQL's protocol, version 3.0, as a state machine over bytes: no socket, no thread, no timer.
+/* The PostgreSQL wire protocol, version 3.0, implemented as a state machine over bytes, without sockets, threads or
+ * timers.
  *
- * Its owner gives a session the client's bytes, lets it run, and sends what it has to say:
+ * The owner of a session feeds it the client's bytes, runs it, and sends its output:
  *
  *     kl_pg_input -> kl_pg_run -> kl_pg_output, kl_pg_sent -> kl_pg_run ... -> kl_pg_is_over -> kl_pg_free
  *
- * Logins and statements are the owner's work (struct kl_pg_ops). A session waits for one of them at a time, which may
- * end within the call or later. A session belongs to one thread. */
+ * The owner performs logins and executes statements through the callbacks in struct kl_pg_ops. A session has at most
+ * one such operation pending, which may complete during the callback or later. A session must be used by only one
+ * thread. */
 #ifndef KL_PG_H
 #define KL_PG_H
 
@@ -14,56 +16,63 @@
 #include "pg/advisory.h"
 #include "pg/value.h"
 
-/* ---- a statement for the engine ---- */
+/* ---- requests to the engine ---- */
 #define KL_PG_TAG_MAX 64
-/* What a statement has answered, ready to be sent. The engine writes it, on any thread. */
+/* The result of a statement, encoded for sending. The engine writes it, on any thread. */
 struct kl_pg_result {
     struct kl_sink sink;
-    struct kl_exec *x;      /* while it runs */
-    struct kl_arena *arena; /* for cols and notice */
-    bool described;         /* the client was promised these columns; else they are set by the statement */
+    struct kl_exec *x;      /* the request that produces the result; set only while it runs */
+    struct kl_arena *arena; /* provides the memory for `cols` and `notice` */
+    bool described;         /* the columns were fixed by Bind; if false, the statement sets them when it runs */
     bool has_rows;
     const struct kl_sink_col *cols;
     size_t n_cols;
-    const bool *binary; /* for each column; NULL: all are text */
-    struct kl_buf rows; /* DataRow messages */
+    const bool *binary; /* one flag per column, set for the binary format; NULL if all columns are text */
+    struct kl_buf rows; /* the rows, encoded as DataRow messages */
     char tag[KL_PG_TAG_MAX];
-    struct kl_slice notice; /* or empty */
+    struct kl_slice notice; /* text to send as a notice with the result; empty if there is none */
 };
 struct kl_pg_request {
     struct kl_exec x;
     struct kl_exec_part part;
-    struct kl_description description; /* when x.describe is set */
-    struct kl_pg_result *result;       /* else */
-    bool commits, rolls_back;          /* it only ends a transaction. A rollback runs whatever became of the login */
-    int64_t lock_timeout_ms;           /* 0: it waits for a row as long as x.timeout_ms allows */
-    char sqlstate[6];                  /* out: of an error that another server has worded; else empty */
+    struct kl_description description; /* receives the statement's description if x.describe is set */
+    struct kl_pg_result *result;       /* receives the statement's result if x.describe is not set */
+    /* Set if the request only commits or rolls back a transaction. A rollback runs even if the login is no longer
+     * valid. */
+    bool commits, rolls_back;
+    int64_t lock_timeout_ms; /* how long to wait for a row lock; if 0, only x.timeout_ms limits the wait */
+    char sqlstate[6];        /* out: SQLSTATE of an error that another node reported; otherwise empty */
 };
 
-/* ---- a request at the leader of a cluster (relay.c); any thread ---- */
+/* ---- requests forwarded to the leader of a cluster (relay.c); callable from any thread ---- */
 struct kl_pg_relayed {
-    struct kl_pg_request request; /* ready to run, but for x.done */
+    struct kl_pg_request request; /* the decoded request, ready to run once the caller has set x.done */
     struct kl_pg_result result;
     struct kl_connection connection;
     struct kl_arena texts, arena;
     struct kl_charge charge;
 };
+/* Appends the serialized request to `out`, for forwarding to the leader. */
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out);
-/* NULL: it is damaged. */
+/* Decodes a forwarded request, whose execution is charged to `budget`. Returns NULL if the input is malformed. The
+ * caller frees the result with kl_pg_relayed_free. */
 struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes);
+/* Frees a decoded request together with its result. */
 void kl_pg_relayed_free(struct kl_pg_relayed *p);
+/* Appends the serialized outcome of a completed request to `out`, for returning to the node that forwarded it. */
 void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out);
-/* Leaves r as if the engine had run it. False: the answer is damaged, or there is no memory for it. */
+/* Decodes the leader's response into `r`, as if the local engine had run the request. Returns false if the response is
+ * malformed or memory runs out. */
 bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes);
 
 /* ---- advisory locks ---- */
 struct kl_pg_locking {
-    struct kl_slice held; /* as in struct kl_advisory_claim, like the next two */
+    struct kl_slice held; /* the held locks; this field and the next two are as in struct kl_advisory_claim */
     enum kl_advisory_wish wish;
     struct kl_advisory_lock wanted;
-    int64_t lock_timeout_ms, statement_timeout_ms; /* 0: none */
+    int64_t lock_timeout_ms, statement_timeout_ms; /* limits on the wait for the lock; 0 means no limit */
     const _Atomic bool *cancelled;
-    enum { /* out, unless it has wished nothing */
+    enum { /* out: the result, set only if the request wanted a lock */
         KL_PG_LOCK_GRANTED,
         KL_PG_LOCK_BUSY,
         KL_PG_LOCK_DEADLOCK,
@@ -75,85 +84,113 @@ struct kl_pg_locking {
 };
 
 /* ---- live queries and topics ---- */
-/* Queues of the messages that a WebSocket would get; those of a topic have "payloads", an array of texts. There are
- * two, so that a suspended SUBSCRIBE holds up no notification. */
+/* The event queues of a session. They hold the same JSON messages that a WebSocket client would receive; messages from
+ * a topic have a "payloads" array of strings. There are two queues, so that a suspended SUBSCRIBE does not delay
+ * notifications. */
 enum kl_pg_feed { KL_PG_ROWS, KL_PG_NOTIFICATIONS, KL_PG_FEEDS };
-/* Borrowed for the call. Its first answer is a subscription_ack or an error. */
+/* The arguments of the `subscribe` callback, valid only during the call. The first message of a subscription is a
+ * subscription_ack or an error. */
 struct kl_pg_subscription {
     struct kl_slice id;
-    struct kl_slice topic; /* if there is one of this name, it is read in place of the query */
+    struct kl_slice topic; /* if a topic with this name exists, it is read instead of running the query */
     struct kl_slice sql, ns;
     struct kl_params params;
     bool snapshot;
 };
 
-/* ---- a session ---- */
+/* ---- sessions ---- */
 struct kl_pg;
 struct kl_pg_login {
     struct kl_slice user;
-    struct kl_slice password; /* ptr NULL: the client has gone through SCRAM */
-    bool proven;              /* and was right */
+    struct kl_slice password; /* the cleartext password; ptr is NULL if the client used SCRAM */
+    bool proven;              /* the client's SCRAM proof was valid */
 };
-/* Slices that the session passes stay until it is freed. */
+/* The callbacks that the owner of a session provides. Slices that the session passes to them stay valid until the
+ * session is freed. */
 struct kl_pg_ops {
-    /* False: there is no TLS. Else the owner sends 'S', and all later bytes are those inside TLS. */
+    /* Starts TLS, or returns false if TLS is unavailable. On success the owner sends 'S', and from then on exchanges
+     * only decrypted bytes with the session. */
     bool (*start_tls)(void *ctx);
     void (*cancel)(void *ctx, int32_t id, uint32_t key);
-    void (*find_account)(void *ctx, struct kl_slice user);  /* ends with kl_pg_challenge or kl_pg_refuse */
-    void (*log_in)(void *ctx, const struct kl_pg_login *l); /* ends with kl_pg_accept or kl_pg_refuse */
-    void (*exec)(void *ctx, struct kl_pg_request *r);       /* ends with r->x.done */
+    /* Looks up the user's account. The owner completes it with kl_pg_challenge or kl_pg_refuse. */
+    void (*find_account)(void *ctx, struct kl_slice user);
+    /* Verifies the login. The owner completes it with kl_pg_accept or kl_pg_refuse. */
+    void (*log_in)(void *ctx, const struct kl_pg_login *l);
+    /* Executes a request. The owner completes it by calling r->x.done. */
+    void (*exec)(void *ctx, struct kl_pg_request *r);
     uint64_t (*catalog_version)(void *ctx);
     bool (*has_namespace)(void *ctx, struct kl_slice name);
-    /* Something has ended after its call had returned: the owner calls kl_pg_run, and may free the session. */
+    /* Called when the session has work to do outside kl_pg_run, such as after an asynchronous operation completes. The
+     * owner calls kl_pg_run, and may free the session. */
     void (*wake)(void *ctx);
-    void (*lock)(void *ctx, struct kl_pg_locking *r); /* ends with kl_pg_locked */
+    /* Acquires or releases advisory locks. The owner completes it with kl_pg_locked. */
+    void (*lock)(void *ctx, struct kl_pg_locking *r);
     void (*subscribe)(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
-    void (*unsubscribe)(void *ctx, enum kl_pg_feed feed, struct kl_slice id); /* id.ptr NULL: all, with their queue */
-    /* Good until the next call for that feed. Empty: there is none now, and kl_pg_wake tells of the next. */
+    /* Ends a subscription. If id.ptr is NULL, ends all subscriptions of the feed and discards its queue. */
+    void (*unsubscribe)(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
+    /* Returns the feed's next message, which is valid until the next call for that feed. Returns an empty slice if
+     * there is none; the owner then calls kl_pg_wake when one arrives. */
     struct kl_slice (*next_message)(void *ctx, enum kl_pg_feed feed);
 };
 struct kl_pg_options {
     const struct kl_pg_ops *ops;
     void *ctx;
-    struct kl_budget *budget; /* pays for messages, statements and results after the login; or NULL */
+    struct kl_budget *budget; /* charged for messages, statements and results after the login; may be NULL */
     size_t max_message_bytes, max_result_bytes;
-    size_t max_params, max_sql_bytes; /* that the engine takes in one statement; 0: any number */
-    int64_t statement_timeout_ms;     /* the server's; 0: none */
+    size_t max_params, max_sql_bytes; /* the engine's limits for one statement; 0 means no limit */
+    int64_t statement_timeout_ms;     /* the server's statement timeout; 0 means no timeout */
 };
+/* Creates a session with a copy of the options. The caller frees it with kl_pg_free. */
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o);
-void kl_pg_free(struct kl_pg *s); /* it does not wait; accepts NULL */
+/* Frees a session, which must not be running or waiting for an operation. Accepts NULL. */
+void kl_pg_free(struct kl_pg *s);
 
-void kl_pg_input(struct kl_pg *s, struct kl_slice bytes); /* copies */
-bool kl_pg_wants_input(const struct kl_pg *s);            /* false: enough is queued */
-/* Does what can be done now. True: there is more, once other sessions have had their turn. */
+/* Copies bytes received from the client into the session's input buffer. */
+void kl_pg_input(struct kl_pg *s, struct kl_slice bytes);
+/* Returns false if enough input is buffered, so that the owner should stop reading. */
+bool kl_pg_wants_input(const struct kl_pg *s);
+/* Processes as much pending work as possible. Returns true if the session yielded to other sessions and should be run
+ * again. */
 bool kl_pg_run(struct kl_pg *s);
-struct kl_slice kl_pg_output(const struct kl_pg *s); /* that is due; good until the next call of any other function */
+/* Returns the output that is ready to be sent. It is valid until the next call of any other function on the session. */
+struct kl_slice kl_pg_output(const struct kl_pg *s);
+/* Removes the first `bytes` bytes of the output after the owner has sent them. */
 void kl_pg_sent(struct kl_pg *s, size_t bytes);
-bool kl_pg_waits(const struct kl_pg *s);                                     /* for its owner */
-void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message); /* goes out with the next answer */
-/* There is news for it. Like kl_pg_locked, this may end in ops->wake. */
+/* Returns whether the session is waiting for its owner to complete an operation. */
+bool kl_pg_waits(const struct kl_pg *s);
+/* Queues a WARNING, which is sent with the next response unless client_min_messages suppresses it. */
+void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message);
+/* Notifies the session that it has work to do, such as a new feed message. May call ops->wake. */
 void kl_pg_wake(struct kl_pg *s);
+/* Completes an ops->lock request. May call ops->wake. */
 void kl_pg_locked(struct kl_pg *s);
-/* Its statement waits for messages and was cancelled, which it notices when it runs. */
+/* Returns whether a statement that is waiting for feed messages was canceled. The session handles the cancellation when
+ * it is next run. */
 bool kl_pg_is_interrupted(const struct kl_pg *s);
-/* Whether it has been idle for longer than its own settings allow; then it ends. now_us: of kl_clock_wall_us. */
+/* Ends the session, and returns true, if it has exceeded idle_session_timeout or idle_in_transaction_session_timeout.
+ * `now_us` comes from kl_clock_wall_us. */
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us);
-/* Ends the session, and returns true, if the budget evicts what it holds for its client: cursors, unread results,
- * statements or an incomplete message. The engine must not be running its statement. */
+/* Ends the session, and returns true, if the memory budget has evicted the memory that it holds for its client:
+ * cursors, unread results, statements or an incomplete message. The engine must not be running the session's
+ * statement. */
 bool kl_pg_end_if_evicted(struct kl_pg *s);
 
-/* Ends it with a FATAL error, or silently when sqlstate is NULL. Its statement is cancelled, and kl_pg_run rolls back
- * its transaction. Twice is fine. */
+/* Ends the session with a FATAL error, or silently if `sqlstate` is NULL. Cancels the running statement; kl_pg_run then
+ * rolls back the transaction. Repeated calls have no effect. */
 void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message);
-bool kl_pg_is_over(const struct kl_pg *s); /* nothing is left to do but to send the output */
+/* Returns whether the session has ended, so that only its remaining output needs to be sent. */
+bool kl_pg_is_over(const struct kl_pg *s);
 
-/* ---- answers of the owner to a login ---- */
-/* verifier NULL: the password is asked for in clear. binding: the hash of the server's certificate, or empty. */
+/* ---- functions with which the owner completes the login callbacks ---- */
+/* Starts SCRAM authentication against `verifier`, or requests a cleartext password if it is NULL. `binding` is the hash
+ * of the server's certificate, or empty to disable channel binding. */
 void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl_slice binding);
-/* who: user, role, claims, client_ip and acts_for_all, whose texts stay until the session is freed. The activity has
- * its id and key. */
+/* Accepts the login. `caller` supplies user, role, claims, client_ip and acts_for_all; its strings must stay valid
+ * until the session is freed. The session's activity must already have its connection id and cancel key. */
 void kl_pg_accept(struct kl_pg *s, const struct kl_session *who);
+/* Rejects the login, and ends the session with `err` as a FATAL error. */
 void kl_pg_refuse(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err);
-struct kl_activity *kl_pg_activity(struct kl_pg *s); /* for kl_engine_connect, which needs user and client_ip too */
+/* Returns the session's activity record. The owner sets its user and client_ip, and passes it to kl_engine_connect. */
+struct kl_activity *kl_pg_activity(struct kl_pg *s);
 
 #endif

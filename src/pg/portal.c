@@ -1,5 +1,5 @@
-/* Prepared statements and portals: their memory, and their names. The user's share of the server's memory pays for
- * all of them. */
+/* Manages the memory and names of prepared statements and portals. All of their memory is charged to the user's
+ * budget. */
 #include "pg/internal.h"
 
 #include <stdlib.h>
@@ -7,13 +7,15 @@
 #define NAME_BYTES_MAX 255
 #define STATEMENTS_MAX 10000
 #define PORTALS_MAX 10000
-#define SPARE_BYTES ((size_t)16 << 10) /* of rows, that a portal keeps for its next use */
+#define SPARE_BYTES ((size_t)16 << 10) /* largest row buffer that is kept for reuse in the spare portal */
 
 static void init_arena(struct kl_pg *s, struct kl_arena *a) {
     kl_arena_init(a, 0);
     a->charge = &s->charge;
 }
 
+/* Checks that a named statement or portal can be added to `all`: the name must be unused and not too long, and the
+ * count must be below the limit. */
 static enum kl_rc check_new(struct kl_pg *s, const struct kl_map *all, struct kl_slice name, bool is_portal) {
     const char *what = is_portal ? "portal" : "prepared statement";
     size_t most = is_portal ? PORTALS_MAX : STATEMENTS_MAX;
@@ -61,7 +63,8 @@ static struct kl_slice pack(struct kl_buf *to, struct kl_slice bytes) {
     return copy;
 }
 
-/* A pool of connections keeps thousands of statements, and an arena is many times the size of one. */
+/* Moves a statement's name, text and description into one buffer, and frees its arena. A connection pool keeps
+ * thousands of statements, and an arena is many times larger than one statement. */
 static void pack_statement(struct kl_wire__statement *st) {
     struct kl_description *d = &st->description;
     struct kl_slice cols = kl_slice(d->cols, d->n_cols * sizeof *d->cols);
@@ -74,7 +77,7 @@ static void pack_statement(struct kl_wire__statement *st) {
     }
     to->charge = st->arena.charge;
     if (!kl_buf_reserve(to, bytes)) {
-        to->charge->refused = 0; /* it stays in its arena */
+        to->charge->refused = 0; /* not an error: the statement stays in its arena */
         return;
     }
     struct kl_sink_col *packed = (struct kl_sink_col *)(void *)to->data;
@@ -147,7 +150,7 @@ void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p) {
     }
 }
 
-/* One is kept, so that a statement that repeats allocates nothing. */
+/* One freed portal is kept for reuse, so that repeating a statement allocates no memory. */
 void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p) {
     if (p == NULL) {
         return;

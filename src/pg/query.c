@@ -1,5 +1,5 @@
-/* The simple Query: a text of any number of statements, each bound when the one before has run. The first error ends
- * it. */
+/* Implements the simple Query message. Its text can contain any number of statements, each of which is bound after the
+ * previous one has run. The first error ends the query. */
 #include "pg/internal.h"
 
 static void end_query(struct kl_pg *s) {
@@ -24,6 +24,8 @@ static void send_result(struct kl_pg *s) {
     kl_wire__send_rows(s);
 }
 
+/* Runs the next statement of the query and schedules itself again. Ends the query after the last statement or an
+ * error. */
 static void next_statement(struct kl_pg *s) {
     if (s->rc != KL_OK || s->query.i == s->query.n) {
         end_query(s);

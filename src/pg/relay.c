@@ -1,19 +1,19 @@
-/* A request as bytes, for the leader of a cluster, and its answer. Integers are little-endian; `s` is a LEB128 length
- * and bytes.
+/* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
+ * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
  *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
- *            | with HAS_START (from KL_FORMAT_LIMITS on): i64 start time of the transaction
- *            | s sql | u16 n | values | describes: u16 n, types; else: u8 described | columns | u8 for each: binary
- *   answer   u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
- *            | state | after success, describes: u16 n, types, columns; else: columns | s tag | s notice | s rows
- *   state    s settings | u64 temporary namespace | the last ids: 16 times varint table, column, value
- *   columns  u8 has rows | u16 n | for each: s name, type
+ *            | with HAS_START (since KL_FORMAT_LIMITS): i64 start time of the transaction
+ *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
+ *   response u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
+ *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
+ *   columns  u8 has rows | u16 n | per column: s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
  *
- * Rows come back as the DataRow messages that the client gets. Members trust each other: lengths are checked, values
- * are not. */
+ * Rows are returned as the DataRow messages that the client will receive. The nodes of a cluster trust each other, so
+ * lengths are validated but values are not. */
 #include "pg/internal.h"
 #include "base/format.h"
 
@@ -33,7 +33,7 @@ enum {
     HAS_START = 128
 };
 
-/* A reader that copies texts and arrays into the arena, and fails when that is full. */
+/* A reader that copies strings and arrays into an arena, and fails if the arena is full. */
 struct source {
     struct kl_reader r;
     struct kl_arena *arena;
@@ -134,7 +134,7 @@ static struct kl_val read_value(struct source *from) {
     return v;
 }
 
-/* ---- what a statement may change of its connection ---- */
+/* ---- connection state that a statement can change ---- */
 
 static void put_state(struct kl_buf *out, const struct kl_connection *c) {
     struct kl_buf bytes = {0};
@@ -149,7 +149,7 @@ static void put_state(struct kl_buf *out, const struct kl_connection *c) {
     }
 }
 
-/* Leaves the connection as it is when the bytes end too soon. */
+/* Reads the connection state into `c`. Leaves the connection unchanged if the input is truncated. */
 static void read_state(struct kl_reader *r, struct kl_connection *c) {
     struct kl_slice settings = kl_read_lstr(r);
     uint64_t temporary = kl_read_le64(r);
@@ -225,6 +225,7 @@ static void read_caller(struct source *from, struct kl_pg_relayed *p) {
     from->r.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
 }
 
+/* Reads the transaction context, flags, SQL text and parameter values of a request. */
 static void read_statement(struct source *from, struct kl_pg_request *r) {
     struct kl_exec *x = &r->x;
     x->transaction_id = read_text(from);
@@ -303,12 +304,13 @@ void kl_pg_relayed_free(struct kl_pg_relayed *p) {
     free(p);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->x;
     kl_buf_u8(out, FORMAT);
-    kl_buf_lstr(out, kl_slice_str(kl_rc_name(x->rc))); /* its number may differ between releases */
+    /* send the code's name, because its number may differ between releases */
+    kl_buf_lstr(out, kl_slice_str(kl_rc_name(x->rc)));
     kl_buf_lstr(out, kl_slice_str(kl_err_sqlstate(&x->err, x->rc)));
     kl_buf_le32(out, (uint32_t)x->err.position);
     kl_buf_lstr(out, kl_slice_str(x->err.msg));
@@ -342,7 +344,8 @@ static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
     return err->rc = rc < KL_E_COUNT_ ? (enum kl_rc)rc : KL_E_INTERNAL;
 }
 
-/* Checks the lengths of the DataRow messages: the session trusts them when it sends the rows. */
+/* Returns whether `rows` is a sequence of complete messages. The session relies on their length fields when it sends
+ * the rows. */
 static bool are_messages(struct kl_slice rows) {
     struct kl_reader r;
     for (kl_reader_init(&r, rows); !r.failed && r.ptr != r.end;) {
@@ -370,7 +373,8 @@ bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     from.r.failed |= kl_read_u8(&from.r) != FORMAT;
     x->rc = read_error(&from, r);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
-    read_state(&from.r, (struct kl_connection *)x->session.connection); /* it is the request's while that runs */
+    /* the cast is safe, because a running request owns its connection */
+    read_state(&from.r, (struct kl_connection *)x->session.connection);
     if (from.r.failed) {
         return false;
     }

@@ -1,13 +1,14 @@
-/* A session's statements for the engine: one at a time, each a request of its own.
+/* Submits a session's statements to the engine, one at a time and each as a separate request.
  *
- * BEGIN is the session's business alone. The engine hears with each statement in which kind of transaction it stands,
- * and opens one when the first statement needs it (struct kl_exec_block). So a transaction that only reads at READ
- * COMMITTED costs nothing, and runs at any server of a cluster. */
+ * BEGIN is handled entirely by the session. Each request carries the kind of transaction that its statement runs in
+ * (struct kl_exec_block), and the engine opens a transaction when the first statement needs one. A read-only
+ * transaction at READ COMMITTED therefore has no overhead, and can run on any node of a cluster. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 
-/* USE is SET search_path on this door. */
+/* Stores the namespace selected by USE in search_path, so that USE is equivalent to SET search_path in this
+ * protocol. */
 static void keep_namespace(struct kl_pg *s, struct kl_slice ns) {
     char path[80];
     snprintf(path, sizeof path, "\"%.*s\"", KL_FMT(kl_slice_head(ns, 64)));
@@ -25,6 +26,8 @@ static bool only_touches_rows(const char *tag) {
     return false;
 }
 
+/* Handles the completion of an engine request. Copies the transaction id, result code and namespace to the session, and
+ * resumes it. */
 static void on_done(struct kl_exec *x) {
     struct kl_pg *s = x->ctx;
     struct kl_pg_result *result = s->request.result;
@@ -46,7 +49,8 @@ static void on_done(struct kl_exec *x) {
     kl_wire__resume(s);
 }
 
-/* Keeps the request's error, whose texts are long, and whether the client has cancelled. */
+/* Prepares the session's request object for `sql`. Fields are reset individually, to avoid clearing the large error
+ * buffers and to preserve the cancellation flag. */
 static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     const struct kl_wire__current *c = kl_wire__current(s);
     const struct kl_wire__transaction *t = &s->transaction;
@@ -102,7 +106,7 @@ void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_pg_request *r = new_request(s, p->text.sql);
     r->part.params = p->params;
     r->part.n_params = p->n_params;
-    r->x.role = p->text.command == NULL ? r->x.role : KL_SLICE_NONE; /* savepoints are not a role's */
+    r->x.role = p->text.command == NULL ? r->x.role : KL_SLICE_NONE; /* savepoint commands do not run under SET ROLE */
     s->transaction.has_run = true;
     s->transaction.read_committed = r->x.block.read_committed;
     submit(s, &p->result);
@@ -147,6 +151,7 @@ static bool has_same_columns(const struct kl_description *a, const struct kl_des
     return same;
 }
 
+/* Copies a description from the engine into the statement's arena, and marks the statement as described. */
 static enum kl_rc keep_description(struct kl_pg *s, struct kl_wire__statement *st, const struct kl_description *d) {
     struct kl_type *params = KL_ARENA_ARRAY(&st->arena, struct kl_type, d->n_params + 1);
     struct kl_pg_result columns = {0};
@@ -173,7 +178,7 @@ static void take_description(struct kl_pg *s) {
         kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
     }
     if (s->rc != KL_OK) {
-        st->catalog_version = UINT64_MAX; /* stale until it is right again */
+        st->catalog_version = UINT64_MAX; /* keeps the statement stale until a later describe succeeds */
     }
 }
 

@@ -1,14 +1,16 @@
-/* The sink that turns a statement's rows into DataRow messages, on whichever thread runs it.
+/* The sink that encodes a statement's rows as DataRow messages. It runs on the thread that executes the statement.
  *
- * A result is whole before its first row is sent. So a client that reads slowly, or leaves any number of portals
- * suspended, holds memory of its user's share, and never a thread or a snapshot. */
+ * A result is fully materialized before its first row is sent. A client that reads slowly, or leaves many portals
+ * suspended, therefore holds only memory from its user's budget, and never a thread or a snapshot. */
 #include "pg/internal.h"
 
 static struct kl_pg_result *result_of(struct kl_sink *sink) { return KL_CONTAINER_OF(sink, struct kl_pg_result, sink); }
 
+/* Starts a result by copying its columns into the result's arena. If the columns were already described, only checks
+ * that their number is unchanged. */
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
-    kl_buf_clear(&r->rows); /* a statement may be run again, with a newer plan */
+    kl_buf_clear(&r->rows); /* the statement may be running again with a newer plan */
     if (r->described) {
         return r->has_rows && n == r->n_cols ? KL_OK : kl_fail(err, KL_E_UNSUPPORTED, KL_WIRE__COLUMNS_CHANGED);
     }
@@ -27,6 +29,7 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     return KL_OK;
 }
 
+/* Appends one row as a DataRow message. Returns KL_E_TOO_LARGE if the row buffer cannot grow. */
 static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
     struct kl_buf *out = &r->rows;
@@ -68,8 +71,9 @@ static bool contains(struct kl_slice text, const char *part) {
     return text.len > 0 && memmem(text.ptr, text.len, part, strlen(part)) != NULL;
 }
 
-/* The tag says all of a statement that PostgreSQL has, unless that has done nothing or comes with a warning. KalamDB's
- * own answer with a sentence, which may name a job. */
+/* Returns whether a statement's success message should be sent as a notice. For statements that PostgreSQL also has,
+ * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
+ * send their message, which may name a job. */
 static bool says_more_than_tag(const char *tag, struct kl_slice message) {
     static const char *const plain[] = {"INSERT", "SELECT", "COPY", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
         "COMMENT", "GRANT", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};

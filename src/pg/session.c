@@ -1,24 +1,25 @@
-/* A session's bytes, and the loop that takes its messages one after the other.
+/* Manages a session's input and output buffers, and runs the loop that processes its messages in order.
  *
- * Answers gather in one buffer. They are due at Sync, at Flush, after an error, or when there are enough: so a batch of
- * messages is answered with one write. While the client has not read enough of them, the session stands still; while
- * it stands still, it wants no more than INPUT_BYTES of messages. */
+ * Responses accumulate in one buffer, which is flushed at Sync, at Flush, after an error, or when it is full. A batch
+ * of messages is therefore answered with a single write. The session stops processing while too much output is unsent,
+ * and during that time buffers at most INPUT_BYTES of further messages. */
 #include "pg/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define START_BYTES_MAX 10000 /* of a message before the login */
+#define START_BYTES_MAX 10000 /* maximum size of a message before the login */
 #define INPUT_BYTES ((size_t)256 << 10)
-#define IDLE_BYTES ((size_t)16 << 10) /* that an empty buffer keeps */
+#define IDLE_BYTES ((size_t)16 << 10) /* largest capacity that an empty buffer keeps */
 #define TURN_REQUESTS 64
-#define TURN_NS 2000000   /* what a session does by itself is no request, and may be slow */
-#define STEPS_PER_LOOK 16 /* at the clock */
+#define TURN_NS 2000000 /* time limit per kl_pg_run call, because work that makes no engine requests can also be slow */
+#define STEPS_PER_LOOK 16 /* number of steps between two readings of the clock */
 
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
     s->o = *o;
-    s->o.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX); /* what a length can say */
+    /* the largest value of a message's length field */
+    s->o.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX);
     kl_buf_init(&s->in, 2 * (o->max_message_bytes + INPUT_BYTES));
     kl_buf_init(&s->out, 2 * (s->o.max_result_bytes + o->max_message_bytes + KL_WIRE__OUTPUT_BYTES));
     kl_arena_init(&s->arena, 0);
@@ -82,9 +83,10 @@ bool kl_pg_end_if_evicted(struct kl_pg *s) {
     return true;
 }
 
-/* ---- bytes ---- */
+/* ---- input and output buffers ---- */
 
-/* Removes the first n bytes, when that is cheap or they are many. Returns how many it has removed. */
+/* Removes the first `n` bytes of the buffer if they are at least half of its contents, and frees a large buffer that
+ * becomes empty. Returns the number of bytes removed, which is `n` or 0. */
 static size_t drop_front(struct kl_buf *b, size_t n) {
     if (n == b->len && b->cap > IDLE_BYTES) {
         struct kl_buf empty = {.limit = b->limit, .charge = b->charge};
@@ -137,6 +139,7 @@ static void end_extended(struct kl_pg *s) {
     s->text = (struct kl_wire__text){0};
 }
 
+/* Returns the handler for a message type of the extended query protocol, or NULL for any other type. */
 static kl_wire__take_message *extended_message(char type) {
     switch (type) {
     case 'P':
@@ -154,7 +157,8 @@ static kl_wire__take_message *extended_message(char type) {
     }
 }
 
-/* CopyData, CopyDone and CopyFail outside a COPY are the rest of one that has failed. */
+/* Dispatches a message by its type and the session's state. CopyData, CopyDone and CopyFail outside a COPY are ignored,
+ * because they are left over from a COPY that failed. */
 static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
     if (type == 'X') {
         kl_pg_end(s, NULL, NULL);
@@ -180,7 +184,8 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
     }
 }
 
-/* Before its body is there: nothing is kept of a message that will be refused. */
+/* Validates a message's type and length before its body arrives, so that an invalid message is never buffered. Ends the
+ * session and returns false if either is invalid. */
 static bool check_head(struct kl_pg *s, char type, uint32_t length) {
     size_t most = s->phase == KL_WIRE__READY ? s->o.max_message_bytes : START_BYTES_MAX;
     const char *types = s->phase == KL_WIRE__READY ? "QPBDECSHXFdcf" : "pX";
@@ -197,10 +202,11 @@ static bool check_head(struct kl_pg *s, char type, uint32_t length) {
     return false;
 }
 
-/* False: it is not whole yet.
+/* Processes the next input message. Returns false if it has not arrived completely.
  *
- * An Execute outside a transaction block needs the first byte behind it too. If that is a Sync, the statement is its
- * own transaction, and takes the engine's short way. No client can miss an answer meanwhile: none is due. */
+ * An Execute outside a transaction block also waits for the first byte of the following message. If that is a Sync, the
+ * statement is a transaction of its own and can use the engine's fast path. The wait cannot delay a response, because
+ * no output is flushed before a Sync or Flush. */
 static bool take_message(struct kl_pg *s) {
     size_t has = s->in.len - s->in_at, letter = s->phase != KL_WIRE__START;
     struct kl_reader r;
@@ -233,9 +239,10 @@ static bool take_message(struct kl_pg *s) {
 
 static void be_over(struct kl_pg *s) { s->phase = KL_WIRE__OVER; }
 
-/* False: nothing can be done now. */
+/* Performs the next unit of work: sends pending output, runs a step, shuts down or processes a message. Returns false
+ * if no progress is possible now. */
 static bool go_on(struct kl_pg *s) {
-    if (s->out.failed) { /* a message in it is cut */
+    if (s->out.failed) { /* the buffer contains a truncated message */
         kl_buf_clear(&s->out);
         s->out_at = s->out_due = 0;
         kl_pg_end(s, NULL, NULL);

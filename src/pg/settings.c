@@ -1,16 +1,19 @@
-/* What the settings (sql/settings/) mean to a session. They are read again only when one has changed. */
+/* Caches and reports the settings (sql/settings/) that affect a session. They are parsed again only after a setting has
+ * changed. */
 #include "pg/internal.h"
 
 #define PATH_MAX_NAMES 32
 
-/* The arena has no limit that settings could reach. */
+/* Returns the value of a setting, allocated in s->current.arena. This cannot fail, because settings are too small to
+ * exhaust that arena. */
 static struct kl_slice value_of(struct kl_pg *s, const char *name) {
     struct kl_slice value;
     KL_ASSERT(kl_settings_get(s->connection.settings, kl_slice_str(name), &s->current.arena, &value, NULL) == KL_OK);
     return value;
 }
 
-/* Leaves out what is no namespace of tables. */
+/* Parses search_path into c->path. Skips $user, pg_catalog, pg_temp and names that are too long, and maps public to the
+ * default namespace. */
 static void read_path(struct kl_wire__current *c, struct kl_slice path) {
     struct kl_lexer scan;
     struct kl_tok t;
@@ -26,7 +29,7 @@ static void read_path(struct kl_wire__current *c, struct kl_slice path) {
     }
 }
 
-/* As over HTTP, only administrators may take longer than the server allows. */
+/* Returns the effective statement timeout. As with HTTP, only administrators may exceed the server's limit. */
 static int64_t allowed_timeout_ms(const struct kl_pg *s, int64_t asked_ms) {
     int64_t most_ms = s->o.statement_timeout_ms;
     bool is_free = most_ms == 0 || kl_role_is_admin(s->who.role);
@@ -59,7 +62,8 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
     return c;
 }
 
-/* The last one need not be looked for: it may be one that the transaction has made. */
+/* The last namespace in the path is returned without checking that it exists, because the current transaction may have
+ * created it. */
 struct kl_slice kl_wire__namespace(struct kl_pg *s) {
     const struct kl_wire__current *c = kl_wire__current(s);
     for (size_t i = 0; i < c->n_path; i++) {

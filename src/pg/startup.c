@@ -1,11 +1,12 @@
-/* From a connection's first byte to its login.
+/* Handles connection startup and authentication.
  *
- *     [GSSENCRequest] [SSLRequest] ─┬─ CancelRequest: the connection ends
- *                                   └─ StartupMessage ─ find_account ─┬─ SCRAM, two rounds ─┬─ log_in ─ ReadyForQuery
- *                                                                     └─ password in clear ─┘
+ *     [GSSENCRequest] [SSLRequest] ─┬─ CancelRequest: the connection closes
+ *                                   └─ StartupMessage ─ find_account ─┬─ SCRAM, two rounds ──┬─ log_in ─ ReadyForQuery
+ *                                                                     └─ cleartext password ─┘
  *
- * The user is that of the StartupMessage; drivers put anything into SCRAM's own field. A setting of the StartupMessage
- * that cannot be had is a warning, since pgjdbc sends the JVM's time zone there without asking anybody. */
+ * The user name comes from the StartupMessage, because drivers put arbitrary values in SCRAM's user field. An
+ * unsupported setting in the StartupMessage causes only a warning, because pgjdbc always sends the JVM's time zone
+ * there. */
 #include "pg/internal.h"
 
 #include <openssl/crypto.h>
@@ -23,13 +24,13 @@ enum { AUTH_OK = 0, AUTH_CLEAR = 3, AUTH_SASL = 10, AUTH_SASL_CONTINUE = 11, AUT
 struct kl_wire__startup {
     struct kl_arena arena;
     bool asked_tls, asked_gss;
-    struct kl_slice message; /* the names and values of the StartupMessage */
+    struct kl_slice message; /* the parameter names and values of the StartupMessage */
     struct kl_pg_login login;
-    /* SCRAM */
+    /* State of the SCRAM exchange */
     struct kl_scram verifier;
-    struct kl_slice binding;  /* the certificate's hash; empty: not offered */
-    struct kl_slice expected; /* how the client's final message has to begin */
-    struct kl_slice exchange; /* the messages so far, as they are signed */
+    struct kl_slice binding;  /* hash of the server's certificate; empty if channel binding is not offered */
+    struct kl_slice expected; /* the prefix that the client's final message must have */
+    struct kl_slice exchange; /* the SCRAM messages so far, in the form in which they are signed */
     uint8_t signature[32];
 };
 
@@ -49,7 +50,8 @@ static void put_authentication(struct kl_pg *s, uint32_t kind, struct kl_slice d
     kl_wire__flush(s);
 }
 
-/* Messages before the login are short, so the arena has room for all. */
+/* Returns a NUL-terminated copy of `text` in the startup arena. This cannot fail, because messages before the login are
+ * short. */
 static struct kl_slice keep(struct kl_pg *s, struct kl_slice text) {
     struct kl_slice copy = kl_arena_dup(&s->startup->arena, text);
     KL_ASSERT(copy.ptr != NULL);
@@ -58,7 +60,7 @@ static struct kl_slice keep(struct kl_pg *s, struct kl_slice text) {
 
 /* ---- the first message ---- */
 
-/* False after the last. */
+/* Reads the next name and value of a StartupMessage. Returns false at the end of the list or on malformed input. */
 static bool next_parameter(struct kl_reader *r, struct kl_slice *ret_name, struct kl_slice *ret_value) {
     *ret_name = kl_wire__read_string(r);
     *ret_value = ret_name->len > 0 ? kl_wire__read_string(r) : KL_SLICE_NONE;
@@ -67,7 +69,8 @@ static bool next_parameter(struct kl_reader *r, struct kl_slice *ret_name, struc
 
 static bool is_extension(struct kl_slice name) { return kl_slice_starts_with(name, KL_S("_pq_.")); }
 
-/* Says that this is version 3.0, without extensions. */
+/* Writes NegotiateProtocolVersion, which reports that the server supports version 3.0 and none of the requested
+ * extensions. */
 static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
     struct kl_reader r;
     struct kl_slice name, value;
@@ -82,6 +85,8 @@ static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
     kl_wire__finish(&s->out, at);
 }
 
+/* Parses and validates a StartupMessage, and then starts the lookup of the user's account. Rejects replication
+ * connections and pg_dump. */
 static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
     struct kl_wire__startup *u = s->startup;
     struct kl_reader r;
@@ -116,7 +121,8 @@ static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice mess
     }
 }
 
-/* Bytes that came with the request were sent in clear, perhaps by somebody on the way. */
+/* Handles an SSLRequest or GSSENCRequest. Any data that arrived with the request ends the session, because it was
+ * unencrypted and could have been injected by a man in the middle. */
 static void take_encryption_request(struct kl_pg *s, bool tls) {
     bool *asked = tls ? &s->startup->asked_tls : &s->startup->asked_gss;
     if (*asked || s->in_at < s->in.len || s->out_at < s->out.len) {
@@ -153,7 +159,7 @@ void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
     }
 }
 
-/* ---- the password ---- */
+/* ---- authentication ---- */
 
 void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl_slice binding) {
     if (s->phase == KL_WIRE__START && verifier == NULL) {
@@ -169,8 +175,9 @@ void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl
     kl_wire__resume(s);
 }
 
-/* "n,,", "y,," or "p=tls-server-end-point,,": whether the client binds to the certificate. "y" says that it would have,
- * so somebody on the way has removed the offer. Empty: not one that fits. */
+/* Returns the GS2 header of the client's first SCRAM message: "n,,", "y,," or "p=tls-server-end-point,,". Returns an
+ * empty slice if the header does not match the mechanism. "y" means that the client supports channel binding but saw no
+ * offer, so it is rejected as a downgrade attack if the server made one. */
 static struct kl_slice header_of(const struct kl_wire__startup *u, struct kl_slice mechanism, struct kl_slice first) {
     bool offered = u->binding.len > 0, plain = kl_slice_eq_str(mechanism, "SCRAM-SHA-256");
     struct kl_slice header = offered && kl_slice_eq_str(mechanism, "SCRAM-SHA-256-PLUS")
@@ -181,7 +188,7 @@ static struct kl_slice header_of(const struct kl_wire__startup *u, struct kl_sli
     return kl_slice_starts_with(first, header) ? header : KL_SLICE_NONE;
 }
 
-/* Of "n=user,r=nonce[,more]"; empty: there is none. */
+/* Returns the nonce of a message of the form "n=user,r=nonce[,extensions]", or an empty slice if it is malformed. */
 static struct kl_slice nonce_of(struct kl_slice bare) {
     const char *comma = kl_slice_starts_with(bare, KL_S("n=")) ? memchr(bare.ptr, ',', bare.len) : NULL;
     struct kl_slice rest = comma != NULL ? kl_slice_from(bare, (size_t)(comma - bare.ptr)) : KL_SLICE_NONE;
@@ -195,6 +202,7 @@ static struct kl_slice nonce_of(struct kl_slice bare) {
     return n == rest.len || rest.ptr[n] == ',' ? kl_slice(rest.ptr + 3, n - 3) : KL_SLICE_NONE;
 }
 
+/* Sends the server's first SCRAM message, and computes the prefix that the client's final message must have. */
 static void answer_first(struct kl_pg *s, struct kl_slice header, struct kl_slice bare) {
     struct kl_wire__startup *u = s->startup;
     struct kl_buf nonce = {0}, text = {0}, bound = {0};
@@ -237,9 +245,11 @@ static void log_in(struct kl_pg *s) {
     s->o.ops->log_in(s->o.ctx, &s->startup->login);
 }
 
+/* Checks the nonce, channel binding and proof in the client's final SCRAM message, and then passes the login to the
+ * session's owner. */
 static void take_scram_final(struct kl_pg *s, struct kl_slice final) {
     struct kl_wire__startup *u = s->startup;
-    const size_t tail = 47; /* ",p=" and 32 bytes in base64 */
+    const size_t tail = 47; /* length of ",p=" followed by 32 bytes in base64 */
     char room[64];
     struct kl_buf proof = kl_buf_on(room, sizeof room), all = {0};
     size_t n = final.len > tail ? final.len - tail : 0;
@@ -273,7 +283,7 @@ void kl_wire__authenticate(struct kl_pg *s, struct kl_reader *body) {
     }
 }
 
-/* ---- the outcome ---- */
+/* ---- accepting and rejecting the login ---- */
 
 static void forget_password(struct kl_pg *s) {
     struct kl_slice password = s->startup->login.password;
@@ -301,7 +311,8 @@ static void set_at_start(struct kl_pg *s, struct kl_slice name, struct kl_slice 
     }
 }
 
-/* Words like "-c name=value", "-cname=value" and "--name=value". A backslash takes the next character as it is. */
+/* Applies the `options` startup parameter, which consists of arguments such as "-c name=value", "-cname=value" and
+ * "--name=value". A backslash escapes the next character. */
 static void take_options(struct kl_pg *s, struct kl_slice options, unsigned *warnings) {
     char *word = (char *)keep(s, options).ptr;
     for (size_t at = 0; at < options.len; at++) {
@@ -325,6 +336,7 @@ static void set_by_server(struct kl_pg *s, const char *name, struct kl_slice val
     KL_ASSERT(kl_settings_set(s->connection.settings, kl_slice_str(name), value, KL_SETTING_SERVER, NULL) == KL_OK);
 }
 
+/* Initializes the settings that the server controls, and then applies those from the StartupMessage. */
 static void take_settings(struct kl_pg *s) {
     struct kl_reader r;
     struct kl_slice name, value;
@@ -345,6 +357,8 @@ static void take_settings(struct kl_pg *s) {
     }
 }
 
+/* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
+ * BackendKeyData and ReadyForQuery. */
 static void welcome(struct kl_pg *s) {
     if (s->startup->login.password.ptr == NULL) {
         char room[64];

@@ -1,4 +1,4 @@
-/* The steps that a session has ahead, its error, and its end. */
+/* Manages a session's stack of pending steps, its suspension and resumption, and its current error. */
 #include "pg/internal.h"
 
 #include <stdio.h>

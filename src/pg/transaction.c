@@ -1,4 +1,4 @@
-/* The transaction of a session, as its client sees it.
+/* The transaction state of a session, as the client sees it.
  *
  *              BEGIN           an error
  *     IDLE ───────────> BEGUN ──────────> FAILED
@@ -6,8 +6,8 @@
  *      │                 │  └───────────────┤
  *      └─────────────────┴──────────────────┘  COMMIT, ROLLBACK
  *
- * While it is IDLE, the statements of one Query, or those up to a Sync, are one transaction too. It commits before
- * ReadyForQuery unless one of them has failed. */
+ * In the IDLE state, the statements of one Query message, or all statements up to a Sync, form an implicit transaction.
+ * It commits before ReadyForQuery unless one of the statements failed. */
 #include "pg/internal.h"
 
 #include <stdlib.h>
@@ -27,7 +27,8 @@ void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *
     }
 }
 
-/* Keeps the engine's id: after a COMMIT that has failed early there is still something to roll back. */
+/* Resets the transaction state, and releases the transaction's savepoints, portals and locks. Keeps the engine's
+ * transaction id, because a COMMIT that failed early leaves a transaction that must still be rolled back. */
 static void end_block(struct kl_pg *s, bool has_committed) {
     struct kl_wire__transaction *t = &s->transaction;
     kl_wire__drop_savepoints(s, NULL);
@@ -56,9 +57,10 @@ void kl_wire__commit(struct kl_pg *s) {
     kl_wire__exec_end(s, true);
 }
 
-/* A transaction that the engine cannot be told about ends there when it has been idle for long. */
+/* Completes a rollback, and restores the settings. Errors are ignored: if the rollback could not reach the engine, the
+ * engine aborts the transaction after its idle timeout. */
 static void rolled_back(struct kl_pg *s) {
-    if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') { /* a cancel request that came late */
+    if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') { /* retry if a late cancel request hit the rollback */
         kl_wire__roll_back(s);
         return;
     }
@@ -85,7 +87,7 @@ void kl_wire__report_error(struct kl_pg *s) {
     t->block = t->block == KL_WIRE__IDLE ? KL_WIRE__IDLE : KL_WIRE__FAILED;
 }
 
-/* ---- what pg_stat_activity shows ---- */
+/* ---- state reported in pg_stat_activity ---- */
 
 void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql) {
     struct kl_activity *a = &s->activity;
@@ -93,7 +95,7 @@ void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql) {
     int64_t now_us = kl_clock_wall_us();
     pthread_mutex_lock(&a->lock);
     if (a->state != KL_ACTIVITY_ACTIVE) {
-        s->request.x.cancelled = false; /* a cancel request that came while nothing ran */
+        s->request.x.cancelled = false; /* discard a cancel request that arrived while the session was idle */
     }
     a->state = KL_ACTIVITY_ACTIVE;
     a->state_us = a->query_us = now_us;
@@ -103,6 +105,7 @@ void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql) {
     pthread_mutex_unlock(&a->lock);
 }
 
+/* Shows the session in pg_stat_activity as idle, idle in a transaction, or idle in a failed transaction. */
 static void set_idle(struct kl_pg *s) {
     struct kl_activity *a = &s->activity;
     enum kl_wire__block block = s->transaction.block;
@@ -117,7 +120,7 @@ static void set_idle(struct kl_pg *s) {
 }
 
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us) {
-    const struct kl_activity *a = &s->activity; /* only this thread changes it */
+    const struct kl_activity *a = &s->activity; /* no lock is needed, because only this thread modifies the activity */
     bool inside = a->state != KL_ACTIVITY_IDLE;
     int64_t most_ms = inside ? s->current.idle_in_transaction_ms : s->current.idle_ms;
     if (s->phase != KL_WIRE__READY || a->state == KL_ACTIVITY_ACTIVE || most_ms == 0 ||
@@ -133,7 +136,7 @@ bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us) {
 /* ---- ReadyForQuery ---- */
 
 static void say_ready(struct kl_pg *s) {
-    if (s->rc != KL_OK) { /* of the commit */
+    if (s->rc != KL_OK) { /* the implicit commit failed */
         kl_wire__report_error(s);
         kl_wire__ready(s);
         return;

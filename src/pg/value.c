@@ -1,17 +1,18 @@
-/* Values in PostgreSQL's text and binary forms. See value.h.
+/* Converts values to and from PostgreSQL's text and binary formats. See value.h.
  *
- * Our own types know both forms (types/). This file adds what only PostgreSQL has: other forms of a value, such as the
- * four bytes of an oid, and arrays. An array in a result is JSON text. An array that a client sends becomes the text
- * {"1","2"}, whose elements take their type from the statement as those of a literal do.
+ * The native types in types/ implement both formats. This file adds what is specific to PostgreSQL: alternative
+ * representations, such as the four bytes of an oid, and arrays. The engine represents an array in a result as JSON
+ * text. An array from a client is converted to text of the form {"1","2"}, whose element type is inferred from the
+ * statement, as for a literal.
  *
- *   binary array: i32 dimensions | i32 has NULLs | u32 OID of the elements | i32 length, i32 first index of each
- *                 dimension | i32 length (-1: NULL) and the bytes of each element */
+ *   binary array: i32 dimensions | i32 has NULLs | u32 element OID | per dimension: i32 length, i32 lower bound
+ *                 | per element: i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
 #include "base/json.h"
 
-#define MAX_DIMENSIONS 6 /* as in PostgreSQL */
+#define MAX_DIMENSIONS 6 /* PostgreSQL's limit on the number of array dimensions */
 #define JSONB_VERSION 1
-#define MODIFIER_OFFSET 4 /* PostgreSQL adds the size of a value's header to lengths */
+#define MODIFIER_OFFSET 4 /* PostgreSQL adds the size of the varlena header to type modifiers */
 
 /* ---- types ---- */
 
@@ -44,22 +45,23 @@ enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *e
     return KL_E_NOT_FOUND;
 }
 
-/* An unsigned number of 32 bits. */
+/* Returns whether the type is an unsigned 32-bit integer, such as oid or regclass. */
 static bool is_oid(uint8_t pg) { return kl_pg_types[pg].ours == KL_T_BIGINT && kl_pg_types[pg].len == 4; }
 
 /* ---- writing ---- */
 
 struct writer {
     bool binary;
-    struct kl_arena arena; /* for casts; empty for most values */
+    struct kl_arena arena; /* memory for casts; unused for most values */
     struct kl_buf *out;
     struct kl_err *err;
 };
 
+/* Writes a non-array value as the PostgreSQL type `pg`, casting it first if necessary. */
 static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val *given) {
     struct kl_val v = *given;
     uint8_t ours = kl_pg_types[pg].ours;
-    if (!w->binary && is_oid(pg) && v.type == KL_T_TEXT) { /* the name that a regclass stands for */
+    if (!w->binary && is_oid(pg) && v.type == KL_T_TEXT) { /* a regclass value may be the relation's name */
         ours = KL_T_TEXT;
     }
     if (v.type != ours) {
@@ -82,7 +84,7 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
 
 struct array {
     uint8_t element;
-    bool is_vector; /* int2vector, oidvector: "1 2", and counted from 0 */
+    bool is_vector; /* int2vector or oidvector, which is written as "1 2" and has lower bound 0 */
     int n_dimensions;
     int64_t lengths[MAX_DIMENSIONS];
     bool has_nulls;
@@ -103,7 +105,8 @@ static bool needs_quotes(struct kl_slice s) {
     return s.len == 0 || kl_slice_ieq_str(s, "null");
 }
 
-/* Puts what `out` has from `start` on into quotes, where an element of an array needs them. */
+/* Quotes and escapes, in place, the array element that starts at offset `start` of `out`, if the element needs
+ * quotes. */
 static void quote_element(struct kl_buf *out, size_t start) {
     size_t end = out->len, more = 2;
     if (out->failed || !needs_quotes(kl_slice(out->data + start, end - start))) {
@@ -128,6 +131,7 @@ static void quote_element(struct kl_buf *out, size_t start) {
     *--to = '"';
 }
 
+/* Writes one array element from its JSON representation, with quotes or a length prefix as the format requires. */
 static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_slice json) {
     enum kl_json_kind kind = kl_json_kind(json);
     struct kl_slice text = kl_slice_trim(json);
@@ -151,6 +155,8 @@ static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_sli
     return KL_OK;
 }
 
+/* Recursively writes one dimension of an array from its JSON representation. Fails if the sub-arrays differ in
+ * length. */
 static enum kl_rc write_dimension(struct writer *w, struct array *a, struct kl_slice json, int dimension) {
     struct kl_json_walk walk;
     struct kl_slice key, item;
@@ -168,6 +174,7 @@ static enum kl_rc write_dimension(struct writer *w, struct array *a, struct kl_s
     return KL_OK;
 }
 
+/* Writes a JSON array as a PostgreSQL array. The dimensions are taken from the first element at each nesting level. */
 static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_val *v) {
     struct kl_slice json = kl_type_is_text(v->type) ? kl_val_slice(v) : KL_SLICE_NONE, first = json;
     int most = kl_pg_types[a.element].ours == KL_T_JSON || a.element == KL_PG_VECTOR ? 1 : MAX_DIMENSIONS;
@@ -197,7 +204,7 @@ static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_
     return KL_OK;
 }
 
-/* The type of the elements; KL_PG_DEFAULT: it has none. */
+/* Returns the element type of an array, int2vector or oidvector type, or KL_PG_DEFAULT for any other type. */
 static uint8_t element_of(uint8_t pg) {
     if (pg & KL_PG_ARRAY) {
         return kl_pg_types[pg & ~KL_PG_ARRAY].array_oid ? pg & ~KL_PG_ARRAY : KL_PG_TEXT;
@@ -238,13 +245,14 @@ static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struc
         *ret = kl_val_i64(kl_read_be32(&r));
         return bytes.len == 4 ? KL_OK : bad_binary(pg, err);
     }
-    if (!kl_parse_i64(kl_slice_trim(bytes), &oid)) { /* a regclass may be given by name */
+    if (!kl_parse_i64(kl_slice_trim(bytes), &oid)) { /* a regclass may be specified by name */
         return read_open_text(KL_TYPE(TEXT), bytes, ret, err);
     }
     *ret = kl_val_i64((uint32_t)oid);
     return oid >= INT32_MIN && oid <= UINT32_MAX ? KL_OK : kl_fail(err, KL_E_TYPE, "OID out of range");
 }
 
+/* Parses a non-array value of type `t` from the text or binary format. */
 static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err) {
     uint8_t pg = kl_pg_type_id(t);
@@ -270,7 +278,8 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     return t.id == KL_T_TEXT ? KL_OK : kl_val_parse(t, bytes, arena, ret, err);
 }
 
-/* Binary elements as {..}. They may be of another type than was asked for: the statement casts them. */
+/* Converts a one-dimensional binary array to the text form {...}. Its element type may differ from the expected one,
+ * because the statement casts the elements. */
 static enum kl_rc read_elements(
     uint8_t pg, struct kl_reader *r, struct kl_arena *arena, struct kl_buf *text, struct kl_err *err) {
     uint32_t dimensions = kl_read_be32(r), has_nulls = kl_read_be32(r), oid = kl_read_be32(r);

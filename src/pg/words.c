@@ -1,4 +1,4 @@
-/* Reading the statements that a session runs itself, token by token. */
+/* Token-level parsing helpers for the statements that a session runs itself. */
 #include "pg/internal.h"
 
 void kl_wire__words_init(struct kl_wire__words *w, struct kl_pg *s, struct kl_slice sql) {
