@@ -1,12 +1,14 @@
-// Checks that includes and calls in src/ run downward only, and that no circle of calls has more than three files.
+// Checks that includes and calls in src/ go only to lower layers, and that no call cycle spans more than three files.
 //
-//     tsx scripts/layers.ts [--build build/release] [--all] [--allow STEPS,CIRCLES]
+//     tsx scripts/layers.ts [--build build/release] [--all] [--allow VIOLATIONS,CYCLES]
 //
-// The order of the folders is that of `foreach(folder ..)` in src/CMakeLists.txt, and inside a folder that of
-// `set(folders ..)` in its own CMakeLists.txt; what lies beside such folders stands above them. Calls are taken from
-// the object files of a build, so build first. Prints each step upward and each large circle; --all prints every one,
-// not the first 40 of a kind. A call of a function that is for one folder alone counts as a step. Ends with 1 when
-// there is any, or more than --allow says.
+// The layer order is that of `foreach(folder ..)` in src/CMakeLists.txt, and within a directory that of `set(folders
+// ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories. Calls are read from
+// the object files, so build first. Calling a function that is restricted to another directory also counts as a
+// violation.
+//
+// The script prints the first 40 violations and the first 40 large cycles, or all of them with --all. It exits with
+// status 1 if there are any, or more than --allow permits.
 import { execFileSync } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -21,14 +23,14 @@ function listed(file: string, pattern: RegExp): string[] {
     return (existsSync(file) && readFileSync(file, "utf8").match(pattern)?.[1].trim().split(/\s+/)) || [];
 }
 
-// A folder's place, from the ground: greater is higher. Files beside inner folders have the hall's highest place.
+// The layer of each directory, counted from the bottom. A directory ranks above all of its subdirectories.
 const places = new Map<string, number>();
 for (const hall of listed("src/CMakeLists.txt", /foreach\(folder ([^)]*)\)/)) {
     for (const inner of listed(`src/${hall}/CMakeLists.txt`, /set\(folders ([^)]*)\)/))
         places.set(`src/${hall}/${inner}`, places.size);
     places.set(`src/${hall}`, places.size);
 }
-// A folder inside an inner one is a part of it.
+// Returns the layer of a file. More deeply nested directories have the layer of their second-level ancestor.
 const place = (file: string) =>
     places.get(dirname(file).split("/").slice(0, 3).join("/"));
 
@@ -37,7 +39,7 @@ function files(folder: string): string[] {
         e.isDirectory() ? files(join(folder, e.name)) : /\.(c|h|def)$/.test(e.name) ? [join(folder, e.name)] : []);
 }
 
-// Functions that only one folder calls.
+// Functions that may be called from only one directory.
 const doors = new Map([["kl_store_commit", "src/log"]]);
 
 const upward: string[] = [];
@@ -54,15 +56,16 @@ for (const file of sources) {
     }
 }
 
-// Who defines a symbol, and who needs it.
+// Determine which file defines each symbol, and which files reference it.
 const found = execFileSync("find", [join(build, "src"), "-name", "*.c.o", "-printf", "%T@ %p\n"], { encoding: "utf8" });
-const objects = new Map<string, string>(); // by source, the newest: a file that changed its library left one behind
+// Keep the newest object file for each source, because a source that moved to another library leaves a stale one.
+const objects = new Map<string, string>();
 for (const line of found.trim().split("\n").sort((a, b) => parseFloat(a) - parseFloat(b))) {
     const object = line.slice(line.indexOf(" ") + 1);
     objects.set(object.replace(/CMakeFiles\/[^/]+\.dir\//, ""), object);
 }
 const owner = new Map<string, string>();
-const data = new Set<string>(); // who names a table calls nobody
+const data = new Set<string>(); // data symbols; referencing one is not a call
 const needs = new Map<string, Set<string>>();
 const nm = execFileSync("nm", ["-A", "--extern-only", ...objects.values()],
     { encoding: "utf8", maxBuffer: 1 << 28, stdio: ["ignore", "pipe", "ignore"] });
@@ -70,12 +73,12 @@ for (const line of nm.split("\n")) {
     const m = line.match(/src\/(.*?)\/?CMakeFiles\/[^/]+\.dir\/(.+\.c)\.o:\s*[0-9a-f]*\s+(\w) (\w+)$/);
     if (!m) continue;
     const file = join("src", m[1], m[2]);
-    if (!existsSync(file)) continue; // left over from a file that has moved
+    if (!existsSync(file)) continue; // stale object file of a source that has moved
     if (m[3] === "U") needs.set(file, (needs.get(file) ?? new Set()).add(m[4]));
     else owner.set(m[4], file);
     if (/[BDR]/.test(m[3])) data.add(m[4]);
 }
-const calls = new Map<string, Map<string, string>>(); // file -> file that it calls -> one of the names
+const calls = new Map<string, Map<string, string>>(); // caller file -> callee file -> one of the called functions
 for (const [file, names] of needs) {
     const to = new Map<string, string>();
     for (const name of names) {
@@ -88,7 +91,7 @@ for (const [file, names] of needs) {
     calls.set(file, to);
 }
 
-// Circles: strongly connected components, after Tarjan, "Depth-first search and linear graph algorithms" (1972).
+// Finds cycles as strongly connected components; see Tarjan, "Depth-first search and linear graph algorithms" (1972).
 const circles: string[][] = [];
 const index = new Map<string, number>(), low = new Map<string, number>();
 const stack: string[] = [];

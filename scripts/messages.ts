@@ -1,10 +1,10 @@
-// From api/messages.def and api/types.def: the types of the TypeScript SDK, the reference page, and the description for
-// other tools.
+// Generates the SDK's TypeScript types, the reference page and the OpenAPI description from api/messages.def and
+// api/types.def.
 //
-//     tsx scripts/messages.ts            writes all
-//     tsx scripts/messages.ts --check    ends with 1 when one of them is stale
+//     tsx scripts/messages.ts            writes all generated files
+//     tsx scripts/messages.ts --check    exits with status 1 if one of them is out of date
 //
-// Tests read the same list by readMessages(), to check what the server sends.
+// Tests use readMessages() to check the server's responses against the same definitions.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -12,18 +12,18 @@ import { openapi } from './openapi.js';
 
 export interface Field {
   name: string;
-  type: string; // TypeScript
+  type: string; // in TypeScript syntax
   optional: boolean;
   doc: string;
-  max?: number; // bytes
+  max?: number; // maximum length in bytes
 }
 export interface Struct {
   kind: 'struct';
   name: string;
   doc: string;
   fields: Field[];
-  rest?: string; // a type whose fields it has too
-  closed: boolean; // unknown fields are refused
+  rest?: string; // another type whose fields this struct includes
+  closed: boolean; // true if unknown fields are rejected
 }
 export interface Value {
   kind: 'value';
@@ -38,24 +38,24 @@ export interface Endpoint {
   answer: string;
   error: string;
   doc: string;
-  isPublic?: boolean; // it takes no login
+  isPublic?: boolean; // true if no authentication is required
   query: Field[];
   headers: { name: string; doc: string }[];
-  body?: { media: string; doc: string }; // that is no JSON
+  body?: { media: string; doc: string }; // a request body that is not JSON
 }
 export interface Messages {
   types: (Struct | Value)[];
   endpoints: Endpoint[];
-  downloads: Endpoint[]; // whose answer is a media type
+  downloads: Endpoint[]; // endpoints whose response is given as a media type
   fromClient: string[];
   fromServer: string[];
 }
 
 const root = fileURLToPath(new URL('..', import.meta.url));
-const JSON_NAME = 3; // of KL_COLUMN_TYPE's arguments
+const JSON_NAME = 3; // index of the JSON name among the arguments of KL_COLUMN_TYPE
 const pascal = (name: string) => name.replace(/(?:^|_)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 
-// The macro calls of the file: [name, arguments]; strings that stand side by side are one.
+// Returns the macro calls in a .def file as [name, arguments]. Adjacent string literals are concatenated.
 function calls(text: string): [string, string[]][] {
   const code = text.replace(/\/\*[\s\S]*?\*\//g, '').replace(/^#.*$/gm, '');
   return [...code.matchAll(/\bKL_(\w+)\(((?:"(?:\\.|[^"\\])*"|[^()"])*)\)/g)].map(([, macro, inside]) => {
@@ -68,7 +68,7 @@ function calls(text: string): [string, string[]][] {
 const quoted = (choices: string) => choices.split('|').map((c) => JSON.stringify(c)).join(' | ');
 const list = (element: string) => (element.includes(' | ') ? `(${element})[]` : `${element}[]`);
 
-// Each kind of field: its TypeScript type, and which argument says whether it may be absent.
+// Converts a field macro into a Field with its TypeScript type and presence. Returns undefined for any other macro.
 function field(macro: string, args: string[]): Field | undefined {
   const [name, second, third] = args as [string, string, string];
   const doc = args.at(-1)!;
@@ -91,7 +91,7 @@ function field(macro: string, args: string[]): Field | undefined {
   }
 }
 
-/** As the server writes the types of columns; two have numbers of their own. */
+/** Returns the union of column types as the server encodes them. Embedding and Decimal have parameters. */
 function dataTypes(): string {
   const numbers: Record<string, string> = { Embedding: 'number', Decimal: '{ precision: number; scale: number }' };
   const names = calls(readFileSync(join(root, 'api/types.def'), 'utf8')).map(([, args]) => args[JSON_NAME]!);
@@ -149,7 +149,7 @@ export function readMessages(): Messages {
 
 // ---- TypeScript ----
 
-// A union that is too long for a line has one line a part.
+// Returns a type alias declaration. A union that does not fit on one line gets one line per member.
 function alias(name: string, type: string): string {
   const line = `export type ${name} = ${type};`;
   return line.length <= 120 ? line : `export type ${name} =\n  | ${type.replaceAll(' | ', '\n  | ')};`;
@@ -184,7 +184,7 @@ function typescript(m: Messages): string {
   return out.join('\n');
 }
 
-// ---- reference ----
+// ---- reference page ----
 
 function reference(m: Messages): string {
   const names = new Set(m.types.map((t) => t.name));
@@ -231,7 +231,7 @@ function reference(m: Messages): string {
   return `${out.join('\n')}\n`;
 }
 
-/** The codes of api/errors.def that clients see, by HTTP status. */
+/** Returns the wire codes of api/errors.def, grouped by HTTP status. */
 function readErrors(): Map<number, string[]> {
   const byStatus = new Map<number, string[]>();
   for (const [, [, code, status]] of calls(readFileSync(join(root, 'api/errors.def'), 'utf8')) as
@@ -243,7 +243,7 @@ function readErrors(): Map<number, string[]> {
   return byStatus;
 }
 
-/** The files that are made from the list. */
+/** Returns the path and the contents of each generated file. */
 export function generated(): { path: string; text: string }[] {
   const m = readMessages();
   return [

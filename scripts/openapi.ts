@@ -1,9 +1,9 @@
-// api/openapi.json: the HTTP interface as OpenAPI 3.1, for tools that make clients or show a server's interface.
+// Generates api/openapi.json, an OpenAPI 3.1 description of the HTTP API for client generators and API browsers.
 import type { Endpoint, Field, Messages } from './messages.js';
 
 type Schema = Record<string, unknown>;
 
-/** Parts of a type between signs at its outermost level. */
+/** Splits a type at each separator that is not nested inside brackets. */
 function splitType(type: string, sign: string): string[] {
   const parts = [''];
   let depth = 0;
@@ -25,7 +25,7 @@ function objectOf(fields: Pick<Field, 'name' | 'type' | 'optional' | 'doc' | 'ma
   };
 }
 
-/** Of a TypeScript type as api/messages.def writes them. */
+/** Converts a TypeScript type, as written in api/messages.def, into a JSON schema. */
 function schemaOf(type: string): Schema {
   const choices = splitType(type, '|');
   if (choices.length > 1) {
@@ -55,7 +55,10 @@ function schemaOf(type: string): Schema {
 
 const json = (type: string) => ({ 'application/json': { schema: schemaOf(type) } });
 
-/** Of each form, by status: `SqlFailure400`. What stands before an endpoint, as the check of a token, has its own. */
+/**
+ * Returns a response for each error format and status, named like `SqlFailure400`. Any endpoint can return SqlFailure,
+ * because the checks that precede it, such as authentication, use that format.
+ */
 const failures = (errors: Map<number, string[]>): Schema => Object.fromEntries(
   [['SqlFailure', 'SqlFailure'], ['ErrorResponse', 'ErrorResponse | SqlFailure']].flatMap(([name, type]) =>
     [...errors].map(([status, codes]) =>
