@@ -1,10 +1,11 @@
-// `make sdk`: what is published, one folder a package in build/sdk/, with the archive that `npm install` takes.
+// `make sdk`: builds the packages. Each gets a directory in build/sdk/, and an archive for `npm install`.
 //
-//     tsx sdk/build.ts [FOLDER]
+//     tsx sdk/build.ts [DIRECTORY]
 //
-// The package.json of a source folder says what there is; here its `exports` become the compiled files. Modules stay
-// apart, so that the entry points of a package share theirs, and errors name lines that can be read: who bundles an
-// application minifies. ES modules lie in esm/, CommonJS in cjs/, each beside its declarations.
+// The package.json of each source directory lists the entry points, and its `exports` are rewritten to the compiled
+// files. Modules are neither bundled nor minified, so that entry points share their modules and stack traces stay
+// readable; the application's bundler minifies them. ES modules go to esm/ and CommonJS to cjs/, each with its type
+// declarations.
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -12,7 +13,7 @@ import { fileURLToPath } from 'node:url';
 import { build as compile } from 'esbuild';
 
 const root = resolve(fileURLToPath(import.meta.url), '../..');
-/** Also published under this name, for the applications that import it so: a package that exports the other one. */
+/** Legacy package names. Each is built as an additional package that re-exports the current one. */
 const olderNames: Record<string, string> = { '@kalamdb/client': 'kalam-link' };
 
 interface Manifest {
@@ -26,14 +27,14 @@ interface Manifest {
 }
 
 export interface Package {
-  /** Its folder in sdk/. */
+  /** The name of the package's source directory in sdk/. */
   folder: string;
   name: string;
-  /** Where it was written to. */
+  /** The directory that the package was built in. */
   path: string;
-  /** What can be imported, such as `@kalamdb/client/offline`. */
+  /** The import paths of the entry points, such as `@kalamdb/client/offline`. */
   entries: string[];
-  /** Packages that the application brings, with their versions. */
+  /** The peer dependencies, with their version ranges. */
   peers: Record<string, string>;
 }
 
@@ -46,7 +47,7 @@ const writeJson = (path: string, value: object) => writeFileSync(path, `${JSON.s
 const mapValues = <T, U>(object: Record<string, T>, change: (value: T) => U): Record<string, U> =>
   Object.fromEntries(Object.entries(object).map(([key, value]) => [key, change(value)]));
 
-/** `./src/index.ts` as it is published. */
+/** Returns the published path of a source file, such as `./esm/index.js` for `./src/index.ts`. */
 const compiled = (source: string, format: string, ending = 'js') =>
   source.replace(/^\.\/src\/(.*)\.\w+$/, `./${format}/$1.${ending}`);
 
@@ -60,7 +61,7 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
     ...rest,
     main: compiled(main, 'cjs'),
     module: compiled(main, 'esm'),
-    types: compiled(main, 'cjs', 'd.ts'), // for who does not read `exports`
+    types: compiled(main, 'cjs', 'd.ts'), // for tools that do not support `exports`
     exports: { ...entries, './package.json': './package.json' },
     ...(bin && { bin: mapValues(bin, (source) => compiled(source, 'esm')) }),
     ...(browser && { browser: Object.fromEntries(Object.entries(browser).flatMap(([source, instead]) =>
@@ -77,14 +78,16 @@ async function compileFormat(folder: string, to: string, format: 'esm' | 'cjs'):
     outdir: join(to, format),
     format,
     target: 'es2022',
-    platform: 'node', // names what a CommonJS module exports, for `import`
+    platform: 'node', // annotates the exports of CommonJS modules, so that they can be imported by name
     jsx: 'automatic',
     logLevel: 'warning',
-    supported: { 'dynamic-import': format === 'esm' }, // in CommonJS a `require` that waits
+    supported: { 'dynamic-import': format === 'esm' }, // in CommonJS, import() becomes a deferred `require`
   });
 }
 
-/** Modules that export those of the package: its types and classes are the same by either name. */
+/**
+ * Writes modules that re-export a package's entry points, so that its types and classes are identical under both names.
+ */
 function exportAgain(folder: string, { name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
   mkdirSync(to, { recursive: true });
   for (const [entry, source] of Object.entries(exports)) {
@@ -97,7 +100,7 @@ function exportAgain(folder: string, { name, exports }: Manifest, to: string, fo
   }
 }
 
-/** Declarations of all packages, by folder. */
+/** Runs tsc to write the type declarations of all packages to `to`, with one subdirectory per package. */
 function declare(folders: string[], to: string): void {
   const config = {
     extends: join(root, 'tsconfig.json'),
@@ -112,11 +115,15 @@ function declare(folders: string[], to: string): void {
   execFileSync(join(root, 'node_modules/.bin/tsc'), ['-p', join(to, 'tsconfig.json')], { stdio: ['ignore', 2, 2] });
 }
 
-/** Builds every package below `out`; without `types` in a fraction of a second. */
+/**
+ * Builds all packages in the directory `out`. With `types: false` it skips the declarations, and takes less than a
+ * second.
+ */
 export async function buildPackages(out: string, { types = true } = {}): Promise<Package[]> {
   const folders = sources();
   const declarations = join(out, '.types');
-  // The tour is every package's page on the registry, where the other documents are not.
+  // The SDK's documentation page becomes the README of every package. Relative links are removed, because their targets
+  // are not included.
   const readme = readFileSync(join(root, 'docs/sdk.md'), 'utf8').replace(/\[([^\]]+)\]\((?!https?:|#)[^)]+\)/g, '$1');
   rmSync(out, { recursive: true, force: true });
   if (types) {
@@ -153,7 +160,8 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const out = resolve(process.argv[2] ?? join(root, 'build/sdk'));
   for (const { name, path } of await buildPackages(out)) {
-    // An installed folder would be a link, from where the packages that the application brings are not found.
+    // npm would install a directory as a symbolic link, from which the peer dependencies cannot be resolved, so each
+    // package is packed.
     const pack = ['pack', '--silent', '--pack-destination', out];
     const archive = execFileSync('npm', pack, { cwd: path, encoding: 'utf8' });
     renameSync(join(out, archive.trim()), `${path}.tgz`);

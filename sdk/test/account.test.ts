@@ -1,4 +1,5 @@
-// A client without credentials: who is logged in, and what live queries and the device keep when that changes.
+// Tests a client that is created without credentials: login, logout, and what happens to live queries and to the data
+// in the browser when the user changes.
 import assert from 'node:assert/strict';
 import { after, before, test, type TestContext } from 'node:test';
 import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
@@ -40,7 +41,7 @@ function createStorage() {
 
 const me = async (client: Client) => (await client.sql`SELECT CURRENT_USER() AS id`)[0]!.id;
 
-test('live queries wait for a login, follow it, and show nothing of who was there before', async (t) => {
+test('live queries wait for a login, switch users with it, and never show rows of the previous user', async (t) => {
   const client = connect(t);
   const users: (string | undefined)[] = [];
   client.onUser((user) => users.push(user?.id));
@@ -76,7 +77,7 @@ test('live queries wait for a login, follow it, and show nothing of who was ther
   await client.logout();
 });
 
-test('a watch that has failed loses its rows too', async (t) => {
+test('logout clears the rows of a watch that has failed', async (t) => {
   const client = connect(t);
   await server.root().all(`CREATE TABLE default.gone (id INT PRIMARY KEY) WITH (TYPE = 'USER');
     EXECUTE AS USER ann (INSERT INTO gone VALUES (1))`);
@@ -90,7 +91,7 @@ test('a watch that has failed loses its rows too', async (t) => {
   assert.deepEqual(watch.getSnapshot().rows, []);
 });
 
-test('an anonymous user signs up, and keeps the rows on the screen', async (t) => {
+test('watched rows stay visible when an anonymous user signs up', async (t) => {
   const client = connect(t);
   const account = { email: 'cem@example.org', password };
   const [{ user }, again] = await Promise.all([client.loginAnonymously(), client.loginAnonymously()]);
@@ -116,7 +117,7 @@ test('an anonymous user signs up, and keeps the rows on the screen', async (t) =
   await eventually(() => assert.deepEqual([client.currentUser(), watch.getSnapshot().rows], [null, []]));
 });
 
-test('a session is found again in its storage, and renewed when its token is refused', async (t) => {
+test('a session is restored from storage, and refreshed when its token is rejected', async (t) => {
   const storage = createStorage();
   await connect(t, { storage }).login(ann);
   const [[key, kept]] = storage.items;
@@ -130,7 +131,7 @@ test('a session is found again in its storage, and renewed when its token is ref
   await assert.rejects(me(other), { code: 'NOT_LOGGED_IN' });
 });
 
-test('a write of one user is not repeated as the next one', async (t) => {
+test('a write of one user is not retried with the credentials of the next user', async (t) => {
   const client = connect(t);
   await client.login(ann);
   const { fetch } = globalThis;
@@ -143,7 +144,7 @@ test('a write of one user is not repeated as the next one', async (t) => {
   assert.deepEqual(await client.sql`SELECT body FROM notes`, [{ body: 'of ben' }]);
 });
 
-test('a client with credentials says that it has no such calls', async (t) => {
+test('a client with credentials rejects login() with an account', async (t) => {
   const client = connect(t, { auth: Auth.basic('ann', password) });
   await assert.rejects(client.login(ben), /made without `auth`/);
   assert.equal((await client.login()).user.id, 'ann');
@@ -151,7 +152,7 @@ test('a client with credentials says that it has no such calls', async (t) => {
 
 declare const client: Client, queue: WriteQueue, notes: Watch<{ body: string }>;
 
-test('all tabs have the same user, and the device keeps nothing of one who has left', async (t) => {
+test('all tabs share one user, and logout removes the data of that user from the browser', async (t) => {
   const script = await bundle(`
     import { createClient } from '@kalamdb/client';
     import { createQueue } from '@kalamdb/client/offline';
@@ -188,7 +189,7 @@ test('all tabs have the same user, and the device keeps nothing of one who has l
   await shows(two, 'of ben');
   assert.doesNotMatch(await kept(), /of ann/);
 
-  // A session that the server has ended hides the user's rows, and the writes wait for the next login.
+  // When the server revokes the session, the user's rows are hidden, and queued writes wait for the next login.
   await eventually(async () => assert.match(await kept(), /of ben/));
   await two.close();
   await one.route('**/v1/api/sql', (route) => route.abort());

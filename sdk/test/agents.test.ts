@@ -1,4 +1,4 @@
-// Tokens, calls, changes and undo through `@kalamdb/client/agents`, and the addresses of durable streams.
+// Tests agent tokens, the call log, changes and undo through `@kalamdb/client/agents`, and the URLs of durable streams.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { Auth, createClient, sql, type Client } from '@kalamdb/client';
@@ -23,7 +23,7 @@ async function newUser(name: string, bigint?: 'bigint'): Promise<Client> {
 const bodies = async (client: Client) =>
   (await client.sql<{ body: string }>`SELECT body FROM app.notes ORDER BY id`).map(({ body }) => body);
 
-test('each way to write gives its reason, and is told the number of its change', async () => {
+test('every write method records its reason and returns its change ID', async () => {
   const client = await newUser('ada', 'bigint');
   const agents = createAgents(client);
   const ids = [
@@ -53,7 +53,7 @@ test('each way to write gives its reason, and is told the number of its change',
   assert.deepEqual(await bodies(client), []);
 });
 
-test('changes of an agent wait until they are kept or undone', async () => {
+test('changes by an agent are pending until they are kept or undone', async () => {
   const client = await newUser('ben');
   const agents = createAgents(client);
   const name = "Ben's helper";
@@ -92,7 +92,7 @@ test('changes of an agent wait until they are kept or undone', async () => {
   assert.deepEqual(await bodies(client), ['mine now']);
 });
 
-test("an administrator has another user's agents, and that user's neighbour has not", async () => {
+test('an administrator can manage the agents of another user, but an ordinary user cannot', async () => {
   const client = await newUser('cleo');
   const agents = createAgents(root, { user: 'cleo' });
   const { secret } = await agents.createToken('helper', { scope: ['read', 'write'] });
@@ -107,12 +107,12 @@ test("an administrator has another user's agents, and that user's neighbour has 
   const stop = watch.subscribe(() => undefined);
   await eventually(() => assert.equal(watch.getSnapshot().pending.length, 1));
   await agents.undoAll({ token: 'helper' });
-  await eventually(() => assert.deepEqual(watch.getSnapshot().pending, [])); // long before it would ask by itself
+  await eventually(() => assert.deepEqual(watch.getSnapshot().pending, [])); // long before the next poll
   stop();
   assert.deepEqual(await bodies(client), []);
 });
 
-test('the store asks once at a time, and never shows the changes of the user before', async () => {
+test('watchPending sends one request at a time, and never shows changes of the previous user', async () => {
   const asked: { done: (pending: Pending[]) => void; fail: (error: Error) => void }[] = [];
   const tokens = { session: 0 };
   const pending = () => new Promise<Pending[]>((done, fail) => asked.push({ done, fail }));
@@ -127,7 +127,7 @@ test('the store asks once at a time, and never shows the changes of the user bef
   watch.refresh();
   assert.equal(asked.length, 1);
   asked[0]!.done(of('a'));
-  (await next(1)).done(of('a')); // the same answer: nobody is told
+  (await next(1)).done(of('a')); // an identical result does not notify the listeners
   watch.refresh();
   await next(2);
   tokens.session++;
@@ -138,7 +138,7 @@ test('the store asks once at a time, and never shows the changes of the user bef
   assert.deepEqual(told.map(({ status, pending: all }) => [status, all]), [['ready', of('a')], ['error', []]]);
 });
 
-test('a stream is reached with the token of the client, and at no other route', async () => {
+test('streamOptions() uses the token of the client, and rejects paths that reach other routes', async () => {
   const client = await newUser('eve');
   const { url, headers } = streamOptions(client, 'answers/a b?#');
   const authorization = await headers.authorization();

@@ -1,5 +1,5 @@
-// examples/assistant in two browsers, with a script in the model's place. KL_FILM=docs/pictures keeps a picture of both
-// at each step.
+// Runs examples/assistant in two browser pages, with a scripted HTTP server in place of the language model. Set
+// KL_FILM=docs/pictures to save a screenshot of both pages at each step.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -31,7 +31,7 @@ const steps: { text: string; tool?: string; args?: object }[] = [
 ];
 const said = (n: number) => steps.slice(0, n).map(({ text }) => text).join('\n\n');
 
-/** The model stops after the text of this step until the test lets it go on. */
+/** If set, the fake model pauses after sending the text of step `step`, until the promise `until` resolves. */
 let pause: { step: number; until: Promise<void> } | undefined;
 const heard: Message[] = [];
 const model = createServer(async (request, response) => {
@@ -99,7 +99,7 @@ const untidy = ['milk eggs', 'LISBON FLIGHT', 'asdf', 'q3 plan', 'also buy', 'ho
   'standup notes'];
 const tidy = ['Dentist', 'Shopping', 'Flight', 'Hotel', 'Q3 Plan', 'Standup Notes'];
 
-test('both browsers follow the assistant, and an undo in one brings both back', async () => {
+test("both pages show the assistant's changes, and an undo in one page reverts both", async () => {
   await bothShow('h3', ...untidy);
   await film('before');
   const original = await stored();
@@ -131,7 +131,7 @@ test('both browsers follow the assistant, and an undo in one brings both back', 
   steps.slice(0, 3).map(({ tool, args }) => ({ tool, reason: (args as { reason?: string }).reason ?? null })));
 });
 
-test('an undo leaves a note alone that its owner has edited since', async () => {
+test('an undo skips a note that its owner has edited since', async () => {
   await ask();
   await bothShow('h3', ...tidy);
   await laptop.getByLabel('Dentist').fill('moved to Thursday');
@@ -143,7 +143,7 @@ test('an undo leaves a note alone that its owner has edited since', async () => 
   await phone.getByText('Undone, but for 1 note that you have edited since').waitFor();
 });
 
-test('a model that is away is named in the chat', async () => {
+test('the chat shows an error when the model is unreachable', async () => {
   model.close().closeAllConnections();
   await ask();
   await phone.getByText('No model answers at MODEL_URL').waitFor();

@@ -1,5 +1,5 @@
-// Live queries over a bad network, while random writes go on: every snapshot is one that the table could have had, and
-// in the end each equals a fresh SELECT.
+// Runs live queries over an unreliable network during random writes. Every snapshot must be a possible state of the
+// table, and the final snapshot must equal the result of a new SELECT.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, LogLevel, type Client, type Row } from '@kalamdb/client';
@@ -22,7 +22,7 @@ after(async () => {
   await server.stop();
 });
 
-// Each row counts its versions in n, and a deleted id never comes again.
+// The column n is the row's version number. The ID of a deleted row is never reused.
 const queries = {
   all: 'SELECT id, n, room FROM sdk.items',
   some: 'SELECT id, n FROM sdk.items WHERE room = 1',
@@ -30,7 +30,7 @@ const queries = {
   counted: 'SELECT room, count(*) AS items, sum(n) AS n FROM sdk.items GROUP BY room',
 };
 
-/** Holds each snapshot against those before. */
+/** Checks each snapshot of a live query against the earlier snapshots. */
 class Witness {
   rows: readonly Row[] = [];
   snapshots = 0;
@@ -74,7 +74,7 @@ async function write(): Promise<void> {
   }
 }
 
-test(`after ${breaks} breaks live queries have every row once`, async () => {
+test(`live queries have every row exactly once after ${breaks} network faults`, async () => {
   await server.root().ok('CREATE NAMESPACE sdk');
   await server.root().ok('CREATE TABLE sdk.items (id INT PRIMARY KEY, n INT, room INT, pad TEXT)');
   let losses = 0;
@@ -113,7 +113,7 @@ test(`after ${breaks} breaks live queries have every row once`, async () => {
     const hitsAttempt = random.chance(0.2);
     await eventually(() => assert.ok(hitsAttempt || client.isConnected()), 20_000);
     const [wasUp, before] = [client.isConnected(), losses];
-    // An attempt to connect may be silent for 15 seconds: there it is only cut.
+    // A connection attempt takes 15 seconds to time out, so the only fault injected during one is a reset.
     const kind = wasUp ? random.pick(troubles) : 'cut';
     const hit = chaos.trouble(kind);
     done += Math.sign(hit);

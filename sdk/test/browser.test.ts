@@ -1,4 +1,4 @@
-// The SDK in a page that may not do anything but what it needs.
+// Tests the SDK in a page whose Content-Security-Policy allows only what the SDK needs.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Browser } from 'playwright-core';

@@ -1,4 +1,4 @@
-// What each entry point costs a page: bundled alone, minified, gzip.
+// Checks the size that each entry point adds to a page when it is bundled alone, minified and compressed with gzip.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,25 +8,25 @@ import { build } from 'esbuild';
 import { makeTempDir } from '../../tests/it/lib/server.js';
 import { buildPackages, type Package } from '../build.js';
 
-/** Bytes, by what is imported; they may only become less. A new entry point needs a line. */
+/** Maximum size in bytes for each import. Budgets may only be lowered. Every new entry point needs an entry. */
 const budgets: Record<string, number> = {
-  // The whole client is meant to have 14,000. Of what is above, 350 refuse values that JSON would make NULL, 150 keep
-  // digits that it would round, 400 are transactions that wait for the program, 200 sort addresses, 650 go on at
-  // another server and repeat there what had no answer, and 1,400 show a row that is being written as the query will
-  // have it, in every watch, and rows that were kept on the device. 1,200 sign up, log in and out.
+  // The target for the full client is 14,000 bytes. The excess is due to: rejecting values that JSON would turn into
+  // NULL (350), preserving digits that JSON would round (150), interactive transactions (400), sorting IP addresses
+  // (200), failover with retries (650), optimistic rows in every watch and rows cached in the browser (1,400), and
+  // sign-up, login and logout (1,200).
   '{ createClient } from @kalamdb/client': 20_400,
   '* from @kalamdb/client': 21_600,
   '* from @kalamdb/client/small': 10_150,
-  // Half of it keeps what was refused, and rows for reading without a network.
+  // Half of this size is for storing rejected writes and for caching rows for offline reads.
   '* from @kalamdb/client/offline': 6_750,
   '* from @kalamdb/client/tabs': 2_000,
   '* from @kalamdb/client/wasm': 500,
-  // Measured alone: a page that has the client has the conversion of values already.
+  // This is the size in isolation. It includes the value conversion code, which the client also contains.
   '* from @kalamdb/client/agents': 3_750,
   '* from @kalamdb/client/streams': 500,
   '* from @kalamdb/react': 3_000,
   '* from @kalamdb/react/agents': 600,
-  // 300 of it renew leases, and wait for a server that is away.
+  // Renewing leases and waiting for an unavailable server account for 300 bytes.
   '* from @kalamdb/consumer': 4_300,
   '* from @kalamdb/orm': 5_000,
   '* from @kalamdb/kysely': 1_100,
@@ -53,7 +53,7 @@ async function measure(what: string, from: Package): Promise<number> {
     write: false,
     format: 'esm',
     target: 'es2022',
-    // Of the package itself, and of others nothing: an application has them once.
+    // Bundle only the package's own code. Peer dependencies are external, because an application includes them once.
     alias: Object.fromEntries(from.entries.map((name) => [name, fileOf(name, from)]).reverse()),
     external: Object.keys(from.peers),
   });

@@ -1,4 +1,4 @@
-// What a client can be asked besides queries and live queries.
+// Tests the client methods other than plain and live queries: transactions, event iterators, files and disconnect.
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -21,7 +21,7 @@ after(async () => {
   await server.stop();
 });
 
-test('a transaction: all statements or none', async () => {
+test('a transaction applies all of its statements or none', async () => {
   const results = await client.transaction([
     sql`INSERT INTO sdk.t (id, body) VALUES (${1}, ${"it's"})`,
     { sql: 'SELECT body FROM sdk.t WHERE id = $1', parameters: [1] },
@@ -32,7 +32,7 @@ test('a transaction: all statements or none', async () => {
   assert.deepEqual(await client.sql`SELECT id FROM sdk.t`, [{ id: 1 }]);
 });
 
-test('a migration: definitions and rows are one transaction, as a list and as a function', async () => {
+test('DDL and DML commit together, in both the array and the callback form of transaction()', async () => {
   await client.transaction([
     sql`CREATE TABLE sdk.migrations (name TEXT PRIMARY KEY) WITH (TYPE = 'SHARED')`,
     sql`INSERT INTO sdk.migrations VALUES ('1')`,
@@ -50,7 +50,7 @@ test('a migration: definitions and rows are one transaction, as a list and as a 
   assert.deepEqual(await client.sql`SELECT name FROM sdk.migrations ORDER BY name`, [{ name: '1' }, { name: '2' }]);
 });
 
-test('a transaction with a function: committed, rolled back by an error, run again when it loses', async () => {
+test('a transaction callback commits, rolls back on an error, and is retried after a conflict', async () => {
   await client.query("CREATE TABLE sdk.stock (id INT PRIMARY KEY, n INT) WITH (TYPE = 'SHARED')");
   await client.insert('sdk.stock', { id: 1, n: 0 });
   const count = async () => (await client.sql<{ n: number }>`SELECT n FROM sdk.stock WHERE id = 1`)[0]!.n;
@@ -63,20 +63,20 @@ test('a transaction with a function: committed, rolled back by an error, run aga
   });
   assert.equal(await add(), 1);
   assert.equal(runs, 1);
-  // each of them is made to lose once
+  // Force one conflict with a concurrent write, so that the transaction runs twice.
   let others = 0;
   const slow = await client.transaction(async (tx) => {
     const [row] = await tx.queryAll('SELECT n FROM sdk.stock WHERE id = 1');
     if (others++ === 0) {
       await add();
     }
-    await tx.update('sdk.stock', 1, { n: row!.n!.asInt()! + 1 }).catch(() => undefined); // what is caught is not lost
+    await tx.update('sdk.stock', 1, { n: row!.n!.asInt()! + 1 }).catch(() => undefined); // a caught error still retries
     return others;
   });
   assert.equal(slow, 2);
   assert.equal(await count(), 3);
 
-  // more than the 32 that a user may have at once: some wait for their turn
+  // A user may have 32 open transactions, so some of these 40 must wait.
   let begun = 0;
   let allAreOpen!: () => void;
   const full = new Promise<void>((done) => (allAreOpen = done));
@@ -100,13 +100,13 @@ test('a transaction with a function: committed, rolled back by an error, run aga
   await assert.rejects(client.transaction(async (tx) => {
     await tx.query('SELECT nope FROM sdk.stock').catch(() => undefined);
   }), { sqlstate: '25P02' });
-  // what is committed by itself has no place inside
+  // The transaction object has no transaction() method, because transactions cannot be nested.
   await client.transaction((tx) => assert.equal('transaction' in tx, false));
   const open = await client.sql`SELECT state FROM system.transactions WHERE origin = 'Session'`;
   assert.deepEqual(open, []);
 });
 
-test('values arrive as they are, or are refused before anything is sent', async () => {
+test('parameter values are stored unchanged, or rejected before the request is sent', async () => {
   await client.query(`CREATE TABLE sdk.values (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2026-01-31', secret BYTES,
     ratio DOUBLE, more JSON)`);
   const bytes = new Uint8Array([0, 1, 2, 3]);
@@ -132,7 +132,7 @@ test('values arrive as they are, or are refused before anything is sent', async 
   }
 });
 
-test('events: typed rows, until the signal ends the loop', async () => {
+test('events() yields typed rows until the signal aborts the loop', async () => {
   const controller = new AbortController();
   const seen: string[] = [];
   for await (const event of client.events<{ id: number; at: Date }>('SELECT id, at FROM sdk.t WHERE id > $1',
@@ -150,14 +150,14 @@ test('events: typed rows, until the signal ends the loop', async () => {
   await client.disconnect();
 });
 
-test('a loop that is slower than the changes gets all of them, and no more than some wait for it', async () => {
+test('a slow events() loop receives every change, and its buffer stays bounded', async () => {
   let highest = 0;
   let most = 0;
   const source: LiveSource = {
     subscribe({ from = '0' }, listener) {
       let lastSeq = from;
       let isOver = false;
-      void Promise.resolve().then(() => { // everything at once
+      void Promise.resolve().then(() => { // emit all events in one burst
         for (let seq = Number(from) + 1; seq <= 5000 && !isOver; seq++) {
           lastSeq = String(seq);
           most = Math.max(most, seq - highest);
@@ -186,7 +186,7 @@ test('a loop that is slower than the changes gets all of them, and no more than 
   assert.ok(most <= 1000, `${most} waited`);
 });
 
-test('disconnect ends everything, and whatever is called next connects again', async () => {
+test('disconnect() ends all subscriptions, and the next call reconnects', async () => {
   const told: string[] = [];
   const events: string[] = [];
   client.onConnect(() => told.push('connected'));
@@ -204,7 +204,7 @@ test('disconnect ends everything, and whatever is called next connects again', a
   assert.ok(!events.includes('error'));
 });
 
-test('files come back as references, whose addresses lead to them', async () => {
+test('uploaded files are returned as references with working download URLs', async () => {
   await client.query("CREATE TABLE sdk.docs (id INT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
   const content = new Uint8Array(2_000_000).map((_, i) => i % 251);
   const scan = new File([content], 'Übersicht "1".bin');
@@ -222,7 +222,7 @@ test('files come back as references, whose addresses lead to them', async () => 
   await assert.rejects(wrong, { code: 'MISSING_FILE' });
 });
 
-test('files go as parts of a form, each under the name that the statement has for it', async () => {
+test('files are sent as multipart form fields, named as in the statement', async () => {
   let form: Promise<FormData> | undefined;
   const listener = createServer((request, response) => {
     const chunks: Buffer[] = [];
@@ -236,7 +236,7 @@ test('files go as parts of a form, each under the name that the statement has fo
   const url = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
   const files = createClient({ url, auth: Auth.jwt('t'), namespace: 'app' });
   const text = "INSERT INTO docs (id, scan) VALUES ($1, FILE('scan'))";
-  await files.queryWithFiles(text, { scan: Buffer.from('abc') }, [7n]); // as readFile gives it
+  await files.queryWithFiles(text, { scan: Buffer.from('abc') }, [7n]); // a Buffer, as readFile() returns
   const sent = await form!;
   assert.deepEqual([sent.get('sql'), sent.get('params'), sent.get('namespace_id')], [text, '["7"]', 'app']);
   const file = sent.get('file:scan') as File;
@@ -244,7 +244,7 @@ test('files go as parts of a form, each under the name that the statement has fo
   listener.close();
 });
 
-test('embeddings are lists or typed arrays, and the nearest are found by either', async () => {
+test('embeddings and nearest-neighbor queries accept both arrays and typed arrays', async () => {
   await client.query("CREATE TABLE sdk.meanings (id INT PRIMARY KEY, raw BYTES, e VECTOR(2)) WITH (TYPE = 'USER')");
   const near = Float32Array.of(1, 0.5);
   await client.sql`INSERT INTO sdk.meanings VALUES (1, ${Uint8Array.of(97, 98)}, ${near}), (2, NULL, ${[-1, 0]})`;
@@ -254,7 +254,7 @@ test('embeddings are lists or typed arrays, and the nearest are found by either'
   }
 });
 
-test('a row that takes the place of another comes in the moment when that one goes', async () => {
+test('in a query with LIMIT, a new row and the row that it displaces change in one snapshot', async () => {
   await client.query(`CREATE TABLE sdk.scores (id INT PRIMARY KEY, n INT) WITH (TYPE = 'USER');
     INSERT INTO sdk.scores VALUES (1, 10), (2, 20), (3, 30)`);
   const best = client.watch<{ id: number }>('SELECT id FROM sdk.scores ORDER BY n DESC LIMIT 2');

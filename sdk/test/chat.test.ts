@@ -1,4 +1,4 @@
-// examples/chat, used by three people in a browser: at one server, and each at another one of a cluster.
+// Tests examples/chat with three users in a browser, on a single server and with each user on a different cluster node.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -21,7 +21,7 @@ let browser: Browser;
 before(async () => void (browser = await openBrowser()));
 after(() => browser.close());
 
-test('it is short, and its document has the same SQL', () => {
+test('the chat example stays short, and its documentation page has the same SQL', () => {
   const all = (ending: RegExp) => readdirSync(folder).filter((name) => ending.test(name))
     .map((name) => readFileSync(join(folder, name), 'utf8')).join('');
   const lines = (text: string) => text.trimEnd().split('\n');
@@ -31,12 +31,14 @@ test('it is short, and its document has the same SQL', () => {
   assert.deepEqual(statements(blocks('docs/chat.md', 'sql')), statements(all(/\.sql$/)));
 });
 
-/** Somebody who signs up at the page, and talks to `node` in place of the server that it names. */
+/**
+ * Signs up a user in a new page. The page connects to `node` instead of the server `named` that its script refers to.
+ */
 async function signUp(name: string, site: string, named: Server, node: Server) {
   const account = { email: `${name}@example.org`, password: 'a long password' };
   const page = await (await browser.newContext()).newPage();
   const complaints: string[] = [];
-  let heard = ''; // all that live queries have told
+  let heard = ''; // all WebSocket messages that the page has received
   page.on('pageerror', (error) => complaints.push(String(error)));
   page.on('websocket', (socket) => socket.on('framereceived', ({ payload }) =>
     (heard += typeof payload === 'string' ? payload : gunzipSync(payload))));
@@ -54,7 +56,7 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
   await page.getByText('Sign up').click();
   await enter('Your name', name);
 
-  /** The same person, who does without the page. */
+  /** A client for the same user that bypasses the page. */
   const client = createClient({ url: node.url });
   const { user: { id } } = await client.login(account);
   const shows = (selector: string, ...texts: string[]) =>
@@ -66,7 +68,7 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
     say: (text: string) => enter('Message', text),
     reads: (...texts: string[]) => shows('li[aria-busy=false] p', ...texts),
     open: () => page.locator('nav > button').click(),
-    /** Resolves to its link when the browser has it. */
+    /** Resolves to the URL of the photo after the browser has loaded the image. */
     photo: async () => (await page.waitForFunction(() => {
       const image = document.querySelector('img');
       return image?.naturalWidth && image.src;
@@ -75,7 +77,9 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
 }
 type Person = Awaited<ReturnType<typeof signUp>>;
 
-/** `owner` and `member` are in the room, `stranger` is not. */
+/**
+ * Checks that the policies block unauthorized statements. `owner` and `member` are in the room, and `outsider` is not.
+ */
 async function tryToCheat(owner: Person, member: Person, stranger: Person): Promise<void> {
   const [{ id: room }] = await owner.client.sql<{ id: string }>`SELECT id FROM team.rooms`;
   const outcome = ({ client }: Person, sql: string) =>
@@ -115,7 +119,7 @@ async function chat(nodes: Server[], site: string): Promise<void> {
     .map((name, i) => signUp(name, site, nodes[0]!, nodes[i % nodes.length]!)));
   const [ada, ben, cleo] = people as [Person, Person, Person];
 
-  // A room, and what Ben has not read in it.
+  // Ada creates a room and invites Ben, whose page counts the unread messages.
   await ada.enter('New room', 'Lisbon');
   await ada.enter('Invite', 'Ben');
   await ada.shows('header button:enabled', 'Ben');
@@ -144,7 +148,7 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await tryToCheat(ada, ben, cleo);
   assert.doesNotMatch(cleo.heard(), /Lisbon|coming/);
 
-  // Cleo joins, and has the history. Ben is removed, and has nothing.
+  // Cleo joins and can read the history. Ben is removed and loses access to all rows and files of the room.
   await ada.enter('Invite', 'Cleo');
   await cleo.open();
   await cleo.reads(...history);
@@ -160,7 +164,7 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   assert.equal((await fetch(await cleo.photo())).status, 200);
   await assert.rejects(ben.client.insert('team.messages', { room, body: 'Wait' }), { sqlstate: '42501' });
 
-  // The assistant's answer grows, and stays.
+  // The assistant's reply is streamed as a draft, and is then stored as a message.
   const answer = 'You asked "a secret". I am a stand-in: a model would know.';
   await cleo.say('@assistant a secret');
   history.push('@assistant a secret', answer);
@@ -183,7 +187,7 @@ async function chat(nodes: Server[], site: string): Promise<void> {
 }
 
 for (const where of long ? ['one server', 'a cluster'] : ['one server']) {
-  test(`three people at ${where}`, async () => {
+  test(`three users chat on ${where}`, async () => {
     const nodes = where === 'a cluster' ? await startCluster({ config }) : [await Server.start({ config })];
     await (nodes.length > 1 && findLeader(nodes));
     const example = await startExample('chat', nodes[0]!);

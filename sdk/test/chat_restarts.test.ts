@@ -1,7 +1,6 @@
-// The chat of examples/chat while its server is stopped and killed at any moment. Nobody looks after the assistant and
-// the pages: afterwards every message is there once, with one answer to each question, and the watches are right, also
-// those of somebody who was removed and invited all the time.
-//
+// Runs examples/chat while its server is stopped and killed at random times. The assistant and the clients are never
+// restarted. Afterward, every message must exist exactly once, every question must have one reply, and all watches must
+// be correct, including those of a user who was repeatedly invited and removed.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
@@ -12,7 +11,7 @@ import { startExample } from './lib/example.js';
 
 const restarts = scaled(1);
 
-/** Somebody with the page open. */
+/** Simulates a user who has the chat page open. */
 function createPerson(url: string, name: string, random: Random) {
   const client = createClient({ url, auth: Auth.basic(name, 'Long-Enough-7!'), logLevel: LogLevel.None });
   const sent: string[] = [];
@@ -24,7 +23,7 @@ function createPerson(url: string, name: string, random: Random) {
   const errors: unknown[] = [];
   const stops = Object.values(watches).map((watch) => watch.subscribe(({ error }) => error && errors.push(error)));
 
-  /** What fails on the way is sent again, as by somebody who taps on it. */
+  /** Runs a statement with an idempotency key, and repeats it after every retryable error, as a user would. */
   async function insist(sql: string, ...params: unknown[]): Promise<void> {
     const idempotencyKey = randomUUID();
     for (;;) {
@@ -33,7 +32,7 @@ function createPerson(url: string, name: string, random: Random) {
         return;
       } catch (error) {
         assert.ok((error as KalamError).retryable, `${name} is told for good: ${error}`);
-        await sleep(20); // a person is no faster
+        await sleep(20); // the user's delay before retrying
       }
     }
   }
@@ -45,7 +44,7 @@ function createPerson(url: string, name: string, random: Random) {
       await client.insert('team.typing', { room: 1 }).catch(() => undefined);
       await insist('INSERT INTO team.messages (room, body) VALUES (1, $1)', body);
       sent.push(body);
-      await sleep(random.int(400)); // they think
+      await sleep(random.int(400)); // think time
     },
     async leave() {
       stops.forEach((stop) => stop());
@@ -54,7 +53,7 @@ function createPerson(url: string, name: string, random: Random) {
   };
 }
 
-test('a chat outlives restarts of its server', { timeout: 900_000 }, async () => {
+test('the chat loses and duplicates no messages across server restarts', { timeout: 900_000 }, async () => {
   const random = seeded('chat');
   const server = await Server.start();
   const root = server.root();
@@ -71,7 +70,7 @@ test('a chat outlives restarts of its server', { timeout: 900_000 }, async () =>
     isInvited = !isInvited;
     await ada.insist(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
       : "DELETE FROM team.members WHERE user_id = 'cleo'");
-    await sleep(random.int(600)); // she makes up her mind
+    await sleep(random.int(600)); // think time
   }
   try {
     const chats = Promise.all([ada.write, ben.write, inviteOrRemove].map(async (step) => {
@@ -79,13 +78,13 @@ test('a chat outlives restarts of its server', { timeout: 900_000 }, async () =>
         await step();
       }
     }));
-    chats.catch(() => undefined); // told below
+    chats.catch(() => undefined); // a failure is reported by the await below
     const ends = Array.from({ length: restarts }, () => ['stop', 'kill'] as const).flat();
     while (ends.length > 0) {
       const [how] = ends.splice(random.int(ends.length), 1);
-      await sleep(random.int(1500)); // any moment
+      await sleep(random.int(1500)); // stop the server at a random time
       await server[how!]();
-      await sleep(random.int(700)); // however long it is away
+      await sleep(random.int(700)); // random downtime
       await server.start();
     }
     isOver = true;
@@ -97,7 +96,7 @@ test('a chat outlives restarts of its server', { timeout: 900_000 }, async () =>
     const answers = sent.filter((body) => body.startsWith('@'))
       .map((body) => `You asked "${body.replace('@assistant ', '')}". I am a stand-in: a model would know.`);
     await eventually(async () => assert.deepEqual((await root.rows('SELECT body FROM team.messages')).flat().sort(),
-      [...sent, ...answers].sort()), 300_000); // the assistant has a backlog, and others may use the machine
+      [...sent, ...answers].sort()), 300_000); // the assistant has a backlog, and the machine may be busy
     const ids = (await root.rows('SELECT id FROM team.messages ORDER BY _seq')).flat();
     for (const { name, watches, errors } of people) {
       const all = name !== 'cleo' || isInvited ? ids : [];

@@ -17,7 +17,7 @@ after(async () => {
   await server.stop();
 });
 
-/** A list that tells when something was added. */
+/** Returns a list whose `until` method waits for an item that matches a predicate. */
 function collect<T>(): { items: T[]; add(item: T): void; until(match: (item: T) => boolean): Promise<T> } {
   const items: T[] = [];
   const waiting = new Set<() => void>();
@@ -41,7 +41,7 @@ function collect<T>(): { items: T[]; add(item: T): void; until(match: (item: T) 
   };
 }
 
-test('live rows follow what queries write', async () => {
+test('live() reflects inserts, updates and deletes', async () => {
   await client.query('CREATE TABLE sdk.notes (id INT PRIMARY KEY, body TEXT)');
   await client.query('INSERT INTO sdk.notes VALUES ($1, $2)', [1, 'one']);
   const seen = collect<string>();
@@ -58,12 +58,12 @@ test('live rows follow what queries write', async () => {
   await stop();
 });
 
-test('a refusal is an error with a code, of queries and of subscriptions', async () => {
+test('rejected queries and subscriptions throw errors with a code', async () => {
   await assert.rejects(client.query('SELECT * FROM sdk.nowhere'), { name: 'KalamError', sqlstate: '42P01' });
   await assert.rejects(client.liveEvents('SELECT * FROM sdk.nowhere', () => undefined), { code: 'NOT_FOUND' });
 });
 
-test('rows in the order of the query, at most so many, also for who joins later', async () => {
+test('live() applies ORDER BY and the limit, also for a later subscriber', async () => {
   await client.query('CREATE TABLE sdk.scores (id INT PRIMARY KEY, n INT)');
   await client.query('INSERT INTO sdk.scores VALUES (1, 10), (2, 30), (3, 20)');
   const [first, second] = [collect<string>(), collect<string>()];
@@ -79,7 +79,7 @@ test('rows in the order of the query, at most so many, also for who joins later'
   await client.unsubscribeAll();
 });
 
-test('a row is the same object until it changes', async () => {
+test('a row keeps its object identity until it changes', async () => {
   await client.query('CREATE TABLE sdk.same (id INT PRIMARY KEY, n INT)');
   await client.query('INSERT INTO sdk.same VALUES (1, 1), (2, 2)');
   const shown = collect<{ n: number | null }[]>();
@@ -93,7 +93,7 @@ test('a row is the same object until it changes', async () => {
   await stop();
 });
 
-test('plain rows, text for BIGINT or BigInt, and writes with values of every kind', async () => {
+test('sql returns plain rows with BIGINT as a string or bigint, and insert() accepts all types', async () => {
   await client.query('CREATE TABLE sdk.things (id BIGINT PRIMARY KEY DEFAULT 7, at TIMESTAMP, tags JSON, raw BYTES)');
   const at = new Date('2026-01-31T10:11:12.123Z');
   await client.insert('sdk.things', { id: 9007199254740993n, at, tags: { a: [1] }, raw: new Uint8Array([1, 2]) });
@@ -111,7 +111,7 @@ test('plain rows, text for BIGINT or BigInt, and writes with values of every kin
   await assert.rejects(client.insert('sdk.things; DROP TABLE sdk.things', { id: 1 }), /Not the name of a table/);
 });
 
-test('a checkpoint is told only when the application has everything before it', async () => {
+test('onCheckpoint is called only after all earlier rows have been delivered', async () => {
   await client.query('CREATE TABLE sdk.many (id INT PRIMARY KEY)');
   await client.query('INSERT INTO sdk.many SELECT i FROM generate_series(1, 100) AS s(i)');
   const told = collect<string>();
@@ -127,7 +127,7 @@ test('a checkpoint is told only when the application has everything before it', 
   await client.unsubscribeAll();
 });
 
-test('a signal ends a subscription, before it has begun too', async () => {
+test('an abort signal ends a subscription, even before it has started', async () => {
   const sql = 'SELECT id FROM sdk.many';
   await assert.rejects(client.live(sql, () => undefined, { signal: AbortSignal.abort() }), { code: 'ABORTED' });
   const abort = new AbortController();
@@ -146,7 +146,7 @@ test('a signal ends a subscription, before it has begun too', async () => {
   assert.equal(getEventListeners(long.signal, 'abort').length, 0, 'a signal that lives on holds nothing');
 });
 
-test('the small client: plain objects, now and after every change', async () => {
+test('the small client delivers plain objects initially and after every change', async () => {
   const small = createSmallClient({ url: server.url, auth: Auth.jwt(server.rootToken()) });
   await small.query('CREATE TABLE sdk.small (id INT PRIMARY KEY, at TIMESTAMP)');
   const seen = collect<string>();

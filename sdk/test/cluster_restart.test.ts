@@ -1,7 +1,7 @@
-// The three servers of a cluster are restarted one after the other, and nobody notices: neither programs with live
-// queries, nor those that write, nor the tabs of a browser with their queue, nor a worker, nor `kalam import`.
+// Restarts the three nodes of a cluster one at a time, and checks that no client sees an error. The clients are
+// programs with live queries, writers, browser tabs with a write queue, a topic consumer and `kalam import`.
 //
-// Each server has 12 connections with a live query; KL_IT_SCALE multiplies that number.
+// Each node has 12 connections with a live query. KL_IT_SCALE multiplies that number.
 import assert from 'node:assert/strict';
 import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -22,10 +22,11 @@ import { bundle, openBrowser, Site } from './lib/browser.js';
 import type { Heard } from './lib/listeners.js';
 
 const CONNECTIONS = scaled(12);
-const PROGRAMS = 3; // among which they are shared
-// Thousands of clients have machines of their own. Here they need most of this one to move, so the others leave it.
+const PROGRAMS = 3; // number of processes that share the connections
+// In production, thousands of clients run on their own machines. Here they need most of this machine's CPU to
+// reconnect, so the other workloads pause for longer as the number of connections grows.
 const PAUSE_MS = CONNECTIONS / 6;
-const IMPORTED = 20_000; // rows of a file
+const IMPORTED = 20_000; // number of rows in the imported file
 
 interface Scene {
   nodes: Server[];
@@ -35,14 +36,14 @@ const urls = ({ nodes }: Scene) => nodes.map(({ url }) => url);
 const count = async (scene: Scene, from: string) =>
   Number((await connect(scene, 0).queryOne(`SELECT count(*) AS n FROM ${from}`))!.n);
 
-/** Each hears all the news, once, and never that its connection is lost. */
+/** Starts the subscribers. Each must receive every row of app.news exactly once, and must never report a disconnect. */
 async function listeners(scene: Scene, signal: AbortSignal): Promise<Witness> {
-  const outfile = join(scene.nodes[0]!.dir, 'listeners.mjs'); // plain, as applications are: tsx slows it
+  const outfile = join(scene.nodes[0]!.dir, 'listeners.mjs'); // bundled, because tsx is too slow
   const source = fileURLToPath(new URL('./lib/listeners.ts', import.meta.url));
   await build({ entryPoints: [source], bundle: true, platform: 'node', format: 'esm', outfile });
   const programs = Array.from({ length: PROGRAMS }, () =>
     fork(outfile, [scene.token, String(3 * CONNECTIONS / PROGRAMS), ...urls(scene)], { signal, execArgv: [] })
-      .on('error', () => undefined)); // the signal
+      .on('error', () => undefined)); // ignore the AbortError that the signal causes
   const answers = () => Promise.all(programs.map(async (program) => (await once(program, 'message'))[0] as Heard));
   await answers();
   const writer = connect(scene, 0);
@@ -66,7 +67,7 @@ async function listeners(scene: Scene, signal: AbortSignal): Promise<Witness> {
   };
 }
 
-/** Programs ask without an idempotency key, and a worker answers. */
+/** Starts clients that insert questions without an idempotency key, and a topic consumer that answers each question. */
 function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
   const complaints: unknown[] = [];
   const worker = createConsumerClient({ url: urls(scene), auth: Auth.jwt(scene.token) });
@@ -84,7 +85,7 @@ function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
       await (n % 2 ? client.insert('app.questions', { n })
         : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
-      await sleep(50 + PAUSE_MS); // paces the load; nothing is waited for
+      await sleep(50 + PAUSE_MS); // limits the load; does not wait for an event
     }),
     async testify() {
       await Promise.race([work, eventually(async () =>
@@ -114,7 +115,7 @@ function imports(scene: Scene): Witness {
   };
 }
 
-/** Two tabs with one connection write by their queue, and watch each other's rows. */
+/** Opens two tabs that share one connection. Each writes through the offline queue and watches the rows of both. */
 async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness> {
   const hash = `#${[scene.token, ...urls(scene)].join()}`;
   const first = await site.open(browser, hash);
@@ -125,7 +126,7 @@ async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness
   return {
     steps: pages.map((page) => async () => {
       await page.evaluate(`write(${++written})`);
-      await sleep(100 + PAUSE_MS); // a person types
+      await sleep(100 + PAUSE_MS); // typing delay
     }),
     async testify() {
       for (const page of pages) {
@@ -189,5 +190,5 @@ test('no error reaches an application while all servers are restarted', { timeou
     site.stop();
     await browser.close();
   }
-  await Promise.all(nodes.map((node) => node.kill())); // their clients have nowhere to go
+  await Promise.all(nodes.map((node) => node.kill())); // a graceful stop has no node to move clients to
 });

@@ -1,4 +1,4 @@
-// Helpers that applications of older clients import, without a server.
+// Tests the helpers that applications written for older clients import. These tests need no server.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
@@ -9,7 +9,7 @@ import {
 } from '@kalamdb/client';
 import init, { KalamClient } from '@kalamdb/client/wasm';
 
-test('credentials as headers', () => {
+test('credential helpers build Authorization headers and identify the kind of credentials', () => {
   assert.equal(encodeBasicAuth('alice', 'päss:word'), Buffer.from('alice:päss:word').toString('base64'));
   assert.equal(buildAuthHeader(Auth.jwt('t')), 'Bearer t');
   assert.equal(buildAuthHeader(null), undefined);
@@ -20,7 +20,7 @@ test('credentials as headers', () => {
   assert.equal(UserId('u'), 'u');
 });
 
-test("columns in an order of one's own", () => {
+test('sortColumns and normalizeQueryResponse reorder columns', () => {
   const names = sortColumns(['x', 'table_name', 'y', 'table_id'], SYSTEM_TABLES_ORDER);
   assert.deepEqual(names, ['table_id', 'table_name', 'x', 'y']);
   const schema = ['v', 'table_name', 'table_id'].map((name, index): Column => ({ name, index, data_type: 'Text' }));
@@ -34,7 +34,7 @@ test("columns in an order of one's own", () => {
   assert.deepEqual(normalizeQueryResponse({ status: 'success', took: 1, results }, []).results, results);
 });
 
-test('a live query as a value', () => {
+test('live query descriptors parse a SELECT and reject other statements', () => {
   const sql = 'SELECT * FROM "chat".messages WHERE room = 1 ORDER BY m.created_at DESC, "id" LIMIT 5';
   const found = normalizeLiveSql(` ${sql}; `, 3);
   assert.equal(found.subscriptionSql, sql);
@@ -46,7 +46,7 @@ test('a live query as a value', () => {
   assert.deepEqual(createRawSqlLiveDescriptor('SELECT count(*) FROM t', { limit: 1 }).projection, { limit: 1 });
 });
 
-test('rows sorted as SQL does', () => {
+test('projectLiveRows sorts rows in SQL order', () => {
   const cell = KalamCellValue.from;
   const rows = [{ n: cell('10', 'BigInt') }, { n: cell(null) }, { n: cell('9', 'BigInt') }];
   const sorted = (direction: 'asc' | 'desc', limit?: number) =>
@@ -58,7 +58,7 @@ test('rows sorted as SQL does', () => {
   assert.deepEqual(sortedTexts.map((row) => row.t.asString()), ['10', '9']);
 });
 
-test('a controller shows what its live query tells, and nothing of one that was given up', async () => {
+test('LiveQueryController reports the state of its query, and ignores an aborted subscription', async () => {
   interface Row { at: number }
   const started: { callback: (rows: Row[]) => void; options: LiveOptions<Row> }[] = [];
   const client = {
@@ -88,7 +88,7 @@ test('a controller shows what its live query tells, and nothing of one that was 
   assert.deepEqual(started.map(({ options }) => options.signal!.aborted), [true, true]);
 });
 
-test('the module for WebAssembly can be loaded, and says how to do without', async () => {
+test('the WebAssembly module loads, and its errors refer to createClient', async () => {
   await init();
   assert.throws(() => new KalamClient(), /createClient/);
   assert.throws(() => KalamClient.withJwt(), /createClient/);

@@ -1,4 +1,4 @@
-// Live queries through a proxy that cuts, half-closes and holds back connections.
+// Tests live queries through a proxy that resets, half-closes and stalls connections.
 import assert from 'node:assert/strict';
 import { createServer, connect, type AddressInfo, type Server as Listener, type Socket } from 'node:net';
 import { after, before, test } from 'node:test';
@@ -32,7 +32,7 @@ class Proxy {
   get url(): string {
     return `http://127.0.0.1:${(this.listener.address() as AddressInfo).port}`;
   }
-  /** Does it to all connections there are. */
+  /** Injects the fault into all open connections. */
   trouble(kind: Trouble): void {
     for (const [near, far] of this.pairs) {
       if (kind === 'cut') {
@@ -67,7 +67,7 @@ after(async () => {
   await server.stop();
 });
 
-/** Resolves when the condition holds, looked at after each call of `poke`. */
+/** Returns a condition variable: `until` resolves when its predicate is true, and `notify` evaluates the predicates. */
 function condition(): { poke(): void; until(holds: () => boolean): Promise<void> } {
   const waiting = new Set<() => void>();
   return {
@@ -80,7 +80,7 @@ function condition(): { poke(): void; until(holds: () => boolean): Promise<void>
   };
 }
 
-test('after any trouble the rows equal a fresh SELECT, and nothing was told twice', async () => {
+test('after network faults, live rows equal a new SELECT and no event is delivered twice', async () => {
   await writer.query('CREATE TABLE sdk.t (id INT PRIMARY KEY, n INT, pad TEXT)');
   await writer.query('INSERT INTO sdk.t SELECT i, 0, repeat(\'x\', 100) FROM generate_series(1, 300) AS s(i)');
   const client = createClient({ url: proxy.url, authProvider: auth, pingIntervalMs: 50 });
@@ -115,7 +115,7 @@ test('after any trouble the rows equal a fresh SELECT, and nothing was told twic
       : `INSERT INTO sdk.t VALUES ($1, ${i}, 'y') ON CONFLICT (id) DO UPDATE SET n = ${i}`, [id]);
     if (i % 6 === 5) {
       const kind = troubles[Math.floor(i / 6) % 3]!;
-      if (i % 12 === 5 || kind === 'hold') { // else it may hit an attempt to connect, which waits for long
+      if (i % 12 === 5 || kind === 'hold') { // stalling a connection attempt would cause a long timeout
         await changed.until(() => isUp);
       }
       proxy.trouble(kind);
@@ -129,7 +129,7 @@ test('after any trouble the rows equal a fresh SELECT, and nothing was told twic
   await client.disconnect();
 });
 
-test('who does not want to connect again is told of the loss, and subscriptions end', async () => {
+test('with reconnect disabled, a lost connection is reported and ends all subscriptions', async () => {
   const told: string[] = [];
   const client = createClient({
     url: proxy.url, authProvider: auth, reconnect: false, logLevel: 5,
@@ -140,12 +140,12 @@ test('who does not want to connect again is told of the loss, and subscriptions 
   await eventually(() => assert.deepEqual(told, ['NETWORK', 'error false', 'disconnected']));
 });
 
-test('a page that is online again, or shown again, connects at once', async () => {
+test('the client reconnects immediately when the page comes online or becomes visible', async () => {
   const page = new EventTarget();
   const shown = Object.assign(new EventTarget(), { visibilityState: 'visible' });
   const names = { addEventListener: page.addEventListener.bind(page), document: shown,
     removeEventListener: page.removeEventListener.bind(page) };
-  Object.assign(globalThis, names); // of a browser
+  Object.assign(globalThis, names); // simulate the globals of a browser
   let connections = 0;
   const client = createClient({
     url: proxy.url, authProvider: auth, pingIntervalMs: 20, reconnectDelayMs: 3_600_000, maxReconnectDelayMs: 3_600_000,
@@ -159,7 +159,7 @@ test('a page that is online again, or shown again, connects at once', async () =
     await eventually(() => assert.equal(connections, 2));
 
     proxy.trouble('hold');
-    await eventually(() => { // silent for longer than two pings
+    await eventually(() => { // passes once the connection has been idle for more than two ping intervals
       shown.dispatchEvent(new Event('visibilitychange'));
       assert.equal(connections, 3);
     });

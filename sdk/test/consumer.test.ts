@@ -1,4 +1,4 @@
-// Workers on topics of a real server: what fails, and who dies.
+// Tests topic consumers against a real server, including failing handlers, killed workers and server restarts.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -34,7 +34,7 @@ after(async () => {
   await server.stop();
 });
 
-/** A topic that gets the jobs from now on. */
+/** Creates a topic that receives a message for every row that is later inserted into work.jobs. */
 async function createTopic(topic: string, options = ''): Promise<void> {
   await root.all(`CREATE TOPIC ${topic} ${options}; ALTER TOPIC ${topic} ADD SOURCE work.jobs ON INSERT`);
 }
@@ -43,7 +43,7 @@ const add = (...jobs: [id: number, room: string][]) =>
 const doneBy = (user: string) => root.rows(`EXECUTE AS USER '${user}' (SELECT id FROM work.done ORDER BY id)`);
 
 type Options = Omit<RunConsumerOptions<Job>, 'client' | 'name' | 'groupId'> & { client?: ConsumerClient };
-/** Runs a worker until `enough` passes, then stops it. */
+/** Runs a consumer until the assertion `enough` passes, and then stops the consumer. */
 async function workUntil(enough: () => unknown, options: Options): Promise<void> {
   const stop = new AbortController();
   const running = runConsumer<Job>({
@@ -57,7 +57,7 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
   await running;
 }
 
-test('a batch: decoded, held, acknowledged', async () => {
+test('consumeBatch() decodes and leases messages, and ack() acknowledges them', async () => {
   await createTopic('work.batches', 'PARTITIONS 3');
   await add([1, 'a'], [2, 'b']);
   const request = { topic: 'work.batches', group_id: 'g', start: 'earliest' } as const;
@@ -71,7 +71,7 @@ test('a batch: decoded, held, acknowledged', async () => {
     { success: true, acknowledged_offset: 1 });
 });
 
-test('a row has the values that a query gives', async () => {
+test('a row in a message has the same values as in a query result', async () => {
   await root.all(`CREATE TOPIC work.values; CREATE TABLE work.all_types (id BIGINT PRIMARY KEY, at TIMESTAMP,
       day DATE, clock TIME, "when" DATETIME, extra JSON, raw BYTES, ratio DOUBLE, price DECIMAL(10, 2), code UUID,
       ok BOOLEAN, nothing DATE);
@@ -92,7 +92,7 @@ test('a row has the values that a query gives', async () => {
   assert.deepEqual(updated!.payload._changes, { at: { old: before!.at, new: new Date(0) } });
 });
 
-test('consumer().run: acknowledges by itself, and stop() ends a waiting poll at once', async () => {
+test('consumer().run() acknowledges automatically, and stop() aborts a long poll immediately', async () => {
   await root.all("CREATE TOPIC work.texts; PUBLISH TO work.texts KEY 'k' VALUE 'no JSON'");
   const consumer = client.consumer<string>({ topic: 'work.texts', group_id: 'g', start: 'earliest', auto_ack: true });
   const seen: unknown[] = [];
@@ -106,7 +106,7 @@ test('consumer().run: acknowledges by itself, and stop() ends a waiting poll at 
   assert.deepEqual(seen, [['no JSON', 'k']]);
 });
 
-test('consumer().run: one ack for all before it, and a message whose function fails is given back', async () => {
+test('consumer().run(): an ack covers all earlier messages, and a failed message is redelivered', async () => {
   await root.all(Array.from({ length: 5 }, (_, i) => `PUBLISH TO work.texts VALUE '${i}'`).join(';'));
   const seen: unknown[] = [];
   const run = () => client.consumer<number>({ topic: 'work.texts', group_id: 'g' }).run(async ({ message, ack }) => {
@@ -123,7 +123,7 @@ test('consumer().run: one ack for all before it, and a message whose function fa
   assert.deepEqual(seen, [0, 1, 2, 3, 4, 4]);
 });
 
-test('tries again, then onFailed, and the message counts as done', async () => {
+test('a failing handler is retried, then onFailed is called and the message is acknowledged', async () => {
   await createTopic('work.tries');
   await add([10, 'a'], [11, 'a']);
   const log: string[] = [];
@@ -146,7 +146,7 @@ test('tries again, then onFailed, and the message counts as done', async () => {
   assert.deepEqual((await client.consumeBatch({ topic: 'work.tries', group_id: 'g' })).messages, []);
 });
 
-test('a poisonous message holds nobody up, and ends among the dead letters', async () => {
+test('a poison message does not block other messages, and moves to the dead-letter topic', async () => {
   await root.all('CREATE TOPIC work.dead');
   await createTopic('work.poison', "WITH (max_deliveries = 2, dead_letter = 'work.dead')");
   await add([20, 'poison'], [21, 'a'], [22, 'a']);
@@ -169,7 +169,7 @@ test('a poisonous message holds nobody up, and ends among the dead letters', asy
   assert.equal(JSON.parse((await dead())[0]!.payload as string).payload.id, '20');
 });
 
-test('several at a time, in order by key', async () => {
+test('messages are processed concurrently, but in order for each key', async () => {
   await createTopic('work.rooms', 'PARTITIONS 2');
   await add(...Array.from({ length: 30 }, (_, i): [number, string] => [100 + i, 'abc'[i % 3]!]));
   const busy = new Set<string>();
@@ -183,7 +183,7 @@ test('several at a time, in order by key', async () => {
       assert.ok(!busy.has(room));
       busy.add(room);
       most = Math.max(most, busy.size);
-      await new Promise((done) => setTimeout(done, Number(id) % 4)); // some take longer than others
+      await new Promise((done) => setTimeout(done, Number(id) % 4)); // vary the processing time
       seen.set(room, [...seen.get(room) ?? [], Number(id)]);
       busy.delete(room);
     },
@@ -194,7 +194,7 @@ test('several at a time, in order by key', async () => {
   }
 });
 
-test('once(): the work is done once, also when its worker is killed and the server restarts', async () => {
+test('once() applies its writes exactly once, despite a killed worker and a server restart', async () => {
   await createTopic('work.once', 'WITH (visibility_timeout_seconds = 1)');
   await add([200, 'a'], [201, 'a'], [202, 'a'], [203, 'a']);
   const worker = fork(new URL('./consumer_worker.ts', import.meta.url),
@@ -217,7 +217,7 @@ test('once(): the work is done once, also when its worker is killed and the serv
         tx.asUser(user).sql`INSERT INTO work.done VALUES (${data.id}, ${context.runKey})`;
       });
     },
-    onError: () => undefined, // a message that was held when the server went is somebody's again
+    onError: () => undefined, // after the restart, a message that was leased is delivered again
   });
   assert.ok(restarted);
   await restarted;
@@ -225,7 +225,7 @@ test('once(): the work is done once, also when its worker is killed and the serv
     { code: 'NOT_FOUND', message: "Topic 'work.nowhere' does not exist" });
 });
 
-test('once(): an answer that gets lost does not double the work', async () => {
+test('once() does not repeat its writes when the response is lost', async () => {
   await createTopic('work.lost');
   await add([250, 'a']);
   const { fetch } = globalThis;
@@ -255,7 +255,7 @@ test('once(): an answer that gets lost does not double the work', async () => {
   assert.deepEqual([lost, calls, await doneBy('bob')], [1, 1, [['250']]]);
 });
 
-test('once(): a statement that fails leaves the message as it was', async () => {
+test('once() does not acknowledge the message if a statement fails', async () => {
   await createTopic('work.all');
   await add([300, 'a']);
   const errors: string[] = [];
@@ -273,7 +273,7 @@ test('once(): a statement that fails leaves the message as it was', async () => 
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.all'"), '1');
 });
 
-test('messages stay with a worker that lives, however long they wait and take', async () => {
+test('a running worker renews its leases, however long messages wait or take to process', async () => {
   await createTopic('work.slow', 'WITH (visibility_timeout_seconds = 1)');
   await add(...Array.from({ length: 8 }, (_, i): [number, string] => [400 + i, 'a']));
   const calls: string[] = [];
@@ -288,7 +288,7 @@ test('messages stay with a worker that lives, however long they wait and take', 
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.slow'"), '0');
 });
 
-test('a worker goes on when its topic is made anew and its password is another one', async () => {
+test('a worker recovers when its topic is recreated and its password is changed', async () => {
   await server.createUser('changing', 'service', 'First-Secret-7!');
   await createTopic('work.anew');
   let password = 'First-Secret-7!';
@@ -319,7 +319,7 @@ test('a worker goes on when its topic is made anew and its password is another o
   await other.disconnect();
 });
 
-test('anything can be thrown', async () => {
+test('a handler can throw any value', async () => {
   const thrown = [undefined, null, 'a text', Symbol('s'), Object.create(null)];
   await createTopic('work.thrown');
   await add(...thrown.map((_, i): [number, string] => [600 + i, 'a']));
@@ -338,7 +338,7 @@ test('anything can be thrown', async () => {
   assert.equal(calls, 2 * thrown.length);
 });
 
-test('a model of LangChain', async () => {
+test('the LangChain adapter passes the prompts to the model and joins its reply', async () => {
   await root.all("CREATE TOPIC work.questions; PUBLISH TO work.questions VALUE 'why?'");
   const asked: unknown[] = [];
   let answer = '';
@@ -358,7 +358,7 @@ test('a model of LangChain', async () => {
   assert.deepEqual(asked, [[['system', 'Be brief.'], ['user', 'why?']]]);
 });
 
-// Compiled, not run: a wrong name is found before it is.
+// This function is only type-checked, never run. It verifies that wrong names are compile errors.
 export function typed(): void {
   void runConsumer<Job>({
     client, name: 'n', topic: 't', groupId: 'g',
@@ -366,10 +366,10 @@ export function typed(): void {
       change.data.room satisfies string;
       // @ts-expect-error: no such column
       change.data.rooom;
-      // @ts-expect-error: no such option
+      // @ts-expect-error: no such method
       context.asUser('u').sqll;
     },
   });
-  // @ts-expect-error: where to consume
+  // @ts-expect-error: the topic is missing
   void client.consumeBatch({ group_id: 'g' });
 }

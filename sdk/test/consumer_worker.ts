@@ -1,4 +1,4 @@
-// A worker in a process of its own, for consumer.test.ts to kill: it begins with a message and never ends.
+// A worker process that consumer.test.ts kills. It sends the offset of its first message to the parent, and then hangs.
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 
 const [, , url, token, topic, groupId] = process.argv;

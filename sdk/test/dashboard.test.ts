@@ -1,4 +1,4 @@
-// examples/dashboard, in a browser.
+// Tests examples/dashboard in a browser.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eventually } from '../../tests/it/lib/random.js';
@@ -6,7 +6,7 @@ import { Server } from '../../tests/it/lib/server.js';
 import { openBrowser } from './lib/browser.js';
 import { startExample } from './lib/example.js';
 
-test('dashboard: the bars are what a SELECT gives', async (t) => {
+test('the totals on the dashboard match a SELECT', async (t) => {
   const [server, browser] = await Promise.all([Server.start(), openBrowser()]);
   t.after(() => Promise.all([browser.close(), server.stop()]));
   const example = await startExample('dashboard', server);
@@ -16,7 +16,7 @@ test('dashboard: the bars are what a SELECT gives', async (t) => {
     await page.goto(example.url);
     await page.locator('#items rect').nth(2).waitFor();
   } finally {
-    example.stop(); // the till closes
+    example.stop(); // stops the inserts of new sales
   }
   await eventually(async () => {
     const [[sold, revenue]] = await server.root().rows('SELECT count(*), sum(price) FROM cafe.sales');

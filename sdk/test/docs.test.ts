@@ -1,6 +1,6 @@
-// The TypeScript in the documents. The `ts` blocks of a document are one program, in order; it is type-checked, and run
-// after the document's SQL. What follows `console.log(…); //` is what it has to print. A `tsx` block is a page.
-// Switches in a `toml` block are the server's.
+// Tests the TypeScript examples in the documentation. The `ts` blocks of a page are concatenated into one program,
+// which is type-checked and then run after the page's SQL. A comment after `console.log(…);` is the expected output. A
+// `tsx` block is run in a browser. Boolean settings in a `toml` block are applied to the server.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -16,16 +16,16 @@ const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const documents = ['README.md', 'docs/sdk.md', 'docs/memory.md', 'docs/chat.md', 'docs/llms.txt',
   'docs/accounts.md', 'docs/from-supabase.md'];
-/** In the tree, so that imports are found. */
+/** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');
 
-/** `console.log(x); // 1` becomes `expect(7, "1")(x);` */
+/** Replaces `console.log(x); // 1` with `expect(7, "1")(x);`, where 7 is the line number. */
 const withChecks = (code: string) => code.split('\n').map((line, i) => {
   const [, printed] = /console\.log\(.*; \/\/ (.*)$/.exec(line) ?? [];
   return printed ? line.replace('console.log', `expect(${i + 1}, ${JSON.stringify(printed)})`) : line;
 }).join('\n');
 
-// What is expected, and never printed, is a fault too: `expect` is called when the line is reached.
+// Defines `expect` and counts the checks that have run, so that expected output that is never printed fails the test.
 const harness = `
 let count = 0;
 globalThis.expect = (line, text) => (value) => {
@@ -55,7 +55,7 @@ after(async () => {
   await browser.close();
 });
 
-test('the examples have the right types', async () => {
+test('the documentation examples pass the type check', async () => {
   const server = await Server.start();
   await server.root().all(blocks('docs/sdk.md', 'sql'));
   await run(cliBinary, ['-p', String(server.port), 'types', '-o', join(work, 'kalam.ts')],
@@ -73,7 +73,7 @@ test('the examples have the right types', async () => {
 });
 
 for (const path of documents.filter((document) => existsSync(join(root, document)))) {
-  test(`the examples of ${path} do what they say`, async () => {
+  test(`the examples in ${path} produce the documented output`, async () => {
     const server = await Server.start({ config: switchesOf(blocks(path, 'toml')) });
     let site: Site | undefined;
     try {

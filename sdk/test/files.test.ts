@@ -1,4 +1,4 @@
-// Uploads on this Node, on the oldest and the newest, and in a page of another origin.
+// Tests file uploads on the current, the oldest and the newest version of Node, and in a page on another origin.
 import { after, before, beforeEach, test } from 'node:test';
 import { Server } from '../../tests/it/lib/server.js';
 import { openBrowser } from './lib/browser.js';

@@ -1,6 +1,6 @@
-// Programs as they were written for three generations of the client, against a server of today: on this Node, on the
-// oldest and the newest, and in a page with a strict policy. That they compile is a test too, which the check of all
-// types makes.
+// Runs programs that were written for three earlier versions of the client against the current client and server. They
+// run on the current, the oldest and the newest version of Node, and in a page with a strict Content-Security-Policy.
+// The repository's type check verifies that they still compile.
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, test } from 'node:test';
 import type { Browser } from 'playwright-core';

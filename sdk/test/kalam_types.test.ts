@@ -1,4 +1,4 @@
-// `kalam types`: what it writes compiles, is right, and changes only with the tables.
+// Tests `kalam types`. Its output must compile, describe the tables correctly, and change only when the tables change.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -12,7 +12,7 @@ import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 const root = join(import.meta.dirname, '../..');
 let server: Server;
 let client: Client;
-let folder: string; // in the repository, so that packages are found
+let folder: string; // inside the repository, so that packages can be resolved
 before(async () => {
   server = await Server.start();
   client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
@@ -44,7 +44,7 @@ function types(...args: string[]): string {
   return run.stdout;
 }
 
-// A mistake in a line that ends with `// wrong` is expected, and none elsewhere.
+// Type-checks the files, and asserts that exactly the lines that end with `// wrong` have errors.
 function compile(files: Record<string, string>): void {
   for (const [name, text] of Object.entries(files)) {
     writeFileSync(join(folder, name), text);
@@ -130,7 +130,7 @@ const untyped: Client = typed;
 untyped.watch<ShopOrders>('shop.orders', { where: { n: 1 } });
 `;
 
-test('interfaces and queries', async () => {
+test('the generated interfaces and query types compile and reject misuse', async () => {
   mkdirSync(join(folder, 'src/node_modules'), { recursive: true });
   writeFileSync(join(folder, 'src/app.ts'), program);
   writeFileSync(join(folder, 'src/node_modules/other.ts'), 'client.sql`SELECT nonsense`');
@@ -143,7 +143,7 @@ test('interfaces and queries', async () => {
   assert.deepEqual(await server.root().objects('SELECT id FROM shop.people_new'), [], 'no query was run');
 });
 
-test('drizzle: what generateSchema writes', async () => {
+test('--format drizzle matches the output of generateSchema()', async () => {
   for (const bigint of ['string', 'bigint', 'number'] as const) {
     const text = types('--format', 'drizzle', '--bigint', bigint, '--namespace', 'shop');
     const same = await generateSchema(client, { bigIntMode: bigint, namespaces: ['shop'] });
@@ -151,7 +151,7 @@ test('drizzle: what generateSchema writes', async () => {
   }
 });
 
-test('JSON Schema', () => {
+test('--format json-schema describes every table', () => {
   const schema = JSON.parse(types('--format', 'json-schema')) as { $defs: Record<string, object> };
   assert.deepEqual(Object.keys(schema.$defs),
     ['shop.cheap', 'shop.events', 'shop.orders', 'shop.people', 'shop.people_new']);
@@ -165,7 +165,7 @@ test('JSON Schema', () => {
   assert.deepEqual([orders.required, orders.description], [['item'], 'What people order']);
 });
 
-test('a file is written when the tables have changed, and only then', async () => {
+test('the output file is rewritten only when the tables have changed', async () => {
   const file = join(folder, 'watched.ts');
   types('-o', file);
   const before = statSync(file).mtimeMs;
@@ -180,7 +180,7 @@ test('a file is written when the tables have changed, and only then', async () =
   assert.equal(await new Promise((done) => watch.once('exit', done)), 130);
 });
 
-test('what is wrong is said', () => {
+test('invalid queries and options are reported with an exit status and a message', () => {
   const fail = (...args: string[]) => {
     const run = spawnSync(cliBinary, ['-p', String(server.port), ...args], options());
     return `${run.status} ${run.stderr}`;

@@ -1,4 +1,4 @@
-// Kysely's PostgreSQL on a real server.
+// Tests the Kysely dialect against a real server.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, type Client } from '@kalamdb/client';
@@ -28,7 +28,7 @@ after(async () => {
   await server.stop();
 });
 
-test('writes and reads', async () => {
+test('Kysely inserts, upserts, updates and selects rows', async () => {
   const tea = await db.insertInto('shop.orders').values({ item: 'tea', data: JSON.stringify({ cups: 2 }) })
     .returningAll().executeTakeFirstOrThrow();
   assert.match(tea.id, /^\d{18}$/);
@@ -48,7 +48,7 @@ test('writes and reads', async () => {
   assert.deepEqual((await sql`SELECT 1::int AS one`.execute(db)).rows, [{ one: 1 }]);
 });
 
-test('finds tables, and brings them up to date', async () => {
+test('introspection lists tables, and the migrator applies each migration once', async () => {
   const orders = (await db.introspection.getTables()).filter(({ schema }) => schema === 'shop');
   assert.deepEqual(orders.map(({ name, isView, columns }) => [name, isView, columns.map((c) => c.name)]),
     [['orders', false, ['id', 'item', 'data', 'at']]]);
@@ -69,7 +69,7 @@ test('finds tables, and brings them up to date', async () => {
   assert.equal((await db.introspection.getTables()).filter(({ schema }) => schema === 'default').length, 0);
 });
 
-test('what a request cannot do is refused', async () => {
+test('Kysely transactions and streaming are rejected, but client.transaction() works', async () => {
   await assert.rejects(db.transaction().execute(async () => undefined), /client\.transaction/);
   const count = db.selectFrom('shop.orders').select((e) => e.fn.countAll<string>().as('n'));
   const before = await count.execute();
@@ -87,7 +87,7 @@ test('what a request cannot do is refused', async () => {
   assert.deepEqual(await count.execute(), before);
 });
 
-// Compiled, not run.
+// This function is only type-checked, never run.
 export async function typed(): Promise<void> {
   // @ts-expect-error: no such column
   await db.selectFrom('shop.orders').select('itm').execute();

@@ -1,4 +1,4 @@
-// Writes of pages that lose the network, their server and themselves.
+// Tests the offline write queue when a page loses its network, the server goes down, or the page is closed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client as KalamClient, KalamError, Watch } from '@kalamdb/client';
@@ -62,7 +62,7 @@ interface Task {
 declare const client: KalamClient;
 declare const queue: WriteQueue;
 declare const tasks: Watch<Task>;
-/** Has the bodies of all tasks as the page's text. */
+/** Subscribes to the tasks and displays their bodies as the text of the page. */
 declare function show(): void;
 declare function insert(body: string): Promise<string>;
 declare function run(sql: string): Promise<string>;
@@ -75,13 +75,13 @@ const open = async (context: Awaited<ReturnType<Browser['newContext']>>, user = 
 };
 const bodies = async () => (await ann.rows('SELECT body FROM sdk.notes ORDER BY id')).map(([body]) => body as string);
 
-/** The browser says that it is offline before it is. */
+/** Takes the page offline and waits until requests fail, because setOffline() returns before it takes effect. */
 async function cutOff(page: Page): Promise<void> {
   await page.context().setOffline(true);
   await page.waitForFunction(() => fetch('/').then(() => false, () => true));
 }
 
-test('what was written without a connection is there once and in order, though the page is gone', async () => {
+test('offline writes are applied once and in order, even after their page has been closed', async () => {
   const context = await browser.newContext();
   const first = await open(context);
   await cutOff(first);
@@ -104,7 +104,7 @@ test('what was written without a connection is there once and in order, though t
   await context.close();
 });
 
-test('two tabs and a server that dies: every write once', async () => {
+test('every write from two tabs is applied exactly once when the server is killed', async () => {
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
   const writing = pages.map((page, p) => page.evaluate((name) =>
@@ -124,7 +124,7 @@ const setTasks = (rows: string) =>
 const shows = (page: Page, text: string) =>
   page.waitForFunction((wanted) => document.body.textContent === wanted, text, { timeout: 20_000 });
 
-test('twenty edits of five rows without a server: a new page has them all, then the server, each once', async () => {
+test('edits made while the server is down appear in a new page, and are later applied once', async () => {
   await setTasks("(1, 'a', 0), (2, 'b', 0), (3, 'c', 0), (4, 'd', 0), (5, 'e', 0)");
   const context = await browser.newContext();
   const first = await open(context);
@@ -141,7 +141,7 @@ test('twenty edits of five rows without a server: a new page has them all, then 
     void tasks.insert({ body: 'new', v: '1.10' });
   });
   await shows(first, '15,16,17,18,19,new');
-  // The row has no key yet.
+  // Update the inserted row, which has no primary key yet.
   await first.evaluate(() => void tasks.update(tasks.getSnapshot().rows[5]!, { body: 'newer' }));
   await shows(first, '15,16,17,18,19,newer');
   await first.close();
@@ -164,7 +164,7 @@ test('twenty edits of five rows without a server: a new page has them all, then 
   await context.close();
 });
 
-test('two tabs without a server see each other\'s writes, which arrive in the order made', async () => {
+test("while the server is down, two tabs see each other's writes, which are applied in order", async () => {
   await setTasks("(1, 'a', 0)");
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
@@ -183,7 +183,7 @@ test('two tabs without a server see each other\'s writes, which arrive in the or
   await context.close();
 });
 
-test('a write whose answer is lost with the server is there once', async () => {
+test('a write is applied once if the server crashes before its response arrives', async () => {
   const context = await browser.newContext();
   const page = await open(context);
   const applied = new Promise<void>((done) => page.route('**/v1/api/sql', async (route) => {
@@ -200,7 +200,7 @@ test('a write whose answer is lost with the server is there once', async () => {
   await context.close();
 });
 
-test('what the server has refused stays with its words until it is dealt with', async () => {
+test('a rejected write is kept with its values until it is discarded or retried', async () => {
   const context = await browser.newContext();
   await setTasks("(1, 'a', 0)");
   const first = await open(context);
@@ -239,7 +239,7 @@ test('what the server has refused stays with its words until it is dealt with', 
   await context.close();
 });
 
-test('what one user has written waits for her, and logout leaves nothing', async () => {
+test('queued writes are sent only as their own user, and logout removes all stored data', async () => {
   const ben = await server.createUser('ben', 'dba');
   const context = await browser.newContext();
   await setTasks("(1, 'a', 0)");
@@ -264,7 +264,7 @@ test('what one user has written waits for her, and logout leaves nothing', async
   await page.evaluate(() =>
     void insert('unsent').catch((error: KalamError) => (document.body.textContent = error.code)));
   await page.waitForFunction(() => queue.pending === 1);
-  await page.evaluate(() => client.logout().catch(() => undefined)); // nobody hears of it
+  await page.evaluate(() => client.logout().catch(() => undefined)); // the request cannot reach the server
   await shows(page, 'DISCARDED');
   const next = await context.newPage();
   await context.setOffline(false);
@@ -283,7 +283,7 @@ test('what one user has written waits for her, and logout leaves nothing', async
   await context.close();
 });
 
-test('typing signs are sent or dropped, and never wait', async () => {
+test('writes to a STREAM table are sent or dropped, but never queued', async () => {
   const context = await browser.newContext();
   const page = await open(context);
   const sign = (who: string) => page.evaluate((name) =>
@@ -297,7 +297,7 @@ test('typing signs are sent or dropped, and never wait', async () => {
   await context.close();
 });
 
-test('without room on the device a write is sent at once, or its loss is told', async () => {
+test('if storage is full, a write is sent directly, or fails with NOT_STORED when offline', async () => {
   for (const fault of ['open', 'add']) {
     const context = await browser.newContext();
     const prototype = fault === 'open' ? 'IDBFactory' : 'IDBObjectStore';
@@ -315,7 +315,7 @@ test('without room on the device a write is sent at once, or its loss is told', 
   assert.deepEqual((await bodies()).filter((body) => /^without|lost/.test(body)), ['without open', 'without add']);
 });
 
-test('who is removed while away keeps no rows, and finds what she wrote among the refused', async () => {
+test('a user who loses access while offline has no cached rows, and queued writes are rejected', async () => {
   const cleo = await server.createUser('cleo');
   await setTasks("(1, 'a', 0)");
   await ann.all(`CREATE TABLE sdk.team (name TEXT PRIMARY KEY); INSERT INTO sdk.team VALUES ('cleo');
@@ -342,7 +342,7 @@ test('who is removed while away keeps no rows, and finds what she wrote among th
   await page.waitForFunction(() => queue.pending === 0 && tasks.getSnapshot().rows.length === 0);
   await keptRows(0);
 
-  // A write that did not ask for its row does not when it is sent again: she may not read it.
+  // A write without RETURNING is also retried without RETURNING, because this user may not read the row.
   await page.evaluate(() => insert('Hey').catch(() => undefined));
   assert.deepEqual(await page.evaluate(() => queue.refused.map(({ row, error }) => [row!.values.body, error.sqlstate])),
     [['late', '42501'], ['Hey', '42501']]);
@@ -356,7 +356,7 @@ test('who is removed while away keeps no rows, and finds what she wrote among th
   await context.close();
 });
 
-test('what the server refuses is told, and holds nothing up', async () => {
+test('a rejected write is reported and does not block later writes', async () => {
   const context = await browser.newContext();
   const page = await open(context);
   const answers = await page.evaluate(() =>

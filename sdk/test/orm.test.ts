@@ -1,4 +1,4 @@
-// Drizzle on a real server: everything that its PostgreSQL builder writes, and what comes back.
+// Tests Drizzle against a real server: the SQL that its PostgreSQL query builder generates, and the returned values.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -49,7 +49,7 @@ after(async () => {
   await server.stop();
 });
 
-test('inserts with defaults, returning, upserts, joins, $count, execute', async () => {
+test('Drizzle supports inserts with defaults, returning, upserts, joins, $count and execute', async () => {
   await db.insert(users).values([{ id: '1', name: 'Ann' }, { id: '2', name: 'Bob "the.builder" $1' }]);
   const [tea] = await db.insert(orders).values({ userId: '1', item: 'tea', price: '2.25' }).returning();
   assert.equal(typeof tea!.id, 'bigint');
@@ -80,7 +80,7 @@ test('relational queries keep every digit of a BIGINT', async () => {
   assert.deepEqual(order, { ...tea, user: { name: 'Anna' } });
 });
 
-test('values of every type come back as they went', async () => {
+test('values of every type are read back unchanged', async () => {
   const things = kTable('shop.things', {
     id: integer('id').primaryKey(), ok: boolean('ok'), big: bigint('big', { mode: 'number' }), n: numeric('n'),
     x: doublePrecision('x'), at: timestamp('at'), zoned: timestamp('zoned', { withTimezone: true }),
@@ -107,7 +107,7 @@ test('values of every type come back as they went', async () => {
   }
 });
 
-test('tables of pgTable with a dot in their name, over pg-proxy', async () => {
+test('pgTable tables with a dot in their name work through pg-proxy', async () => {
   const dotted = pgTable('shop.users', { id: int64('id').primaryKey(), name: text('name').notNull() });
   const plainDb = proxy(kalamDriver(client));
   assert.deepEqual(await plainDb.select().from(dotted).where(eq(dotted.name, 'Anna')), [{ id: '1', name: 'Anna' }]);
@@ -115,7 +115,7 @@ test('tables of pgTable with a dot in their name, over pg-proxy', async () => {
     [{ t: '"a.b" "c.d"' }]);
 });
 
-test('a batch is one transaction, and so is a function', async () => {
+test('batch() and transaction() are both atomic', async () => {
   const [inserted, all, n] = await db.batch((tx) => [
     tx.insert(users).values({ id: '3', name: 'Cem' }).returning({ id: users.id }),
     tx.select({ name: users.name }).from(users).where(gt(users.id, '2')),
@@ -141,7 +141,7 @@ test('a batch is one transaction, and so is a function', async () => {
   assert.equal(await db.$count(users), 3);
 });
 
-test('live rows and events of a table', async () => {
+test('liveTable and subscribeTable deliver typed rows and events', async () => {
   const seen: string[][] = [];
   let told = () => {};
   const until = async (items: string[]) => {
@@ -172,7 +172,7 @@ test('live rows and events of a table', async () => {
   await stopEvents();
 });
 
-test('as a user', async () => {
+test('executeAsUser runs a Drizzle query as another user', async () => {
   await server.createUser('ann');
   await client.query("CREATE TABLE shop.notes (id BIGINT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
   const notes =
@@ -183,7 +183,7 @@ test('as a user', async () => {
   assert.equal((await db.select().from(notes)).length, 0);
 });
 
-test('what a table knows', () => {
+test('kTable records the table configuration and the system columns', () => {
   assert.deepEqual(getKalamTableConfig(orders), {
     qualifiedName: 'shop.orders', namespace: 'shop', name: 'orders', tableId: 'shop:orders', tableType: 'shared',
     systemColumns: ['_seq'],
@@ -194,7 +194,7 @@ test('what a table knows', () => {
   assert.deepEqual(Object.keys(getTableColumns(jobs)), ['_deleted', 'id']);
 });
 
-test('kalamdb-orm writes tables that Drizzle can use', async () => {
+test('kalamdb-orm generates table definitions that Drizzle can use', async () => {
   await client.query(`CREATE NAMESPACE gen;
     CREATE TABLE gen.all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), "odd name" TEXT DEFAULT 'it''s \`\${x}\`',
       ok BOOLEAN NOT NULL DEFAULT TRUE, a SMALLINT, b INT, c FLOAT, d DOUBLE, e DECIMAL(10, 2),
@@ -219,7 +219,7 @@ test('kalamdb-orm writes tables that Drizzle can use', async () => {
   assert.deepEqual([row!.b, row!['odd name'], row!.ok, row!._deleted], [1, "it's `${x}`", true, false]);
 });
 
-test('names of types', () => {
+test('parseKalamDataType recognizes type names and their aliases', () => {
   const kinds = (...types: unknown[]) => types.map((type) => parseKalamDataType(type).kind);
   assert.deepEqual(kinds('BigInt', 'INT8', 'integer', 'Timestamp(Microsecond)', 'Time64(Microsecond)', 'bytea', 'x'),
     ['BigInt', 'BigInt', 'Int', 'Timestamp', 'Time', 'Bytes', 'Text']);
@@ -230,7 +230,7 @@ test('names of types', () => {
     { kind: 'Embedding', sqlName: 'EMBEDDING(384)', dimension: 384 });
 });
 
-// Compiled, not run: a wrong name is found before it is.
+// This function is only type-checked, never run. It verifies that wrong names are compile errors.
 export async function typed(): Promise<void> {
   const [user] = await db.select().from(users);
   user!.name satisfies string;
@@ -238,11 +238,11 @@ export async function typed(): Promise<void> {
   user!.nam;
   // @ts-expect-error: no such column
   await db.insert(users).values({ id: '1', nam: 'x' });
-  // @ts-expect-error: the server writes it
+  // @ts-expect-error: only the server sets _seq
   await db.insert(orders).values({ userId: '1', item: 'x', _seq: '1' });
   const [row] = await db.select().from(orders).innerJoin(users, eq(users.id, orders.userId));
   row!.orders._seq satisfies string;
-  // @ts-expect-error: not asked for
+  // @ts-expect-error: the table does not list _deleted in systemColumns
   row!.orders._deleted;
   await liveTable(client, users, (rows) => {
     rows[0]!.id satisfies string;

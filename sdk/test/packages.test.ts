@@ -1,5 +1,5 @@
-// What is published, as applications get it: packed, installed into an empty project without any registry, its types
-// checked there, and run by the oldest Node that is supported and by the newest.
+// Tests the packages as they are published. They are packed, installed into an empty project without a registry,
+// type-checked there, and run on the oldest supported and the newest version of Node.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -46,7 +46,7 @@ before(async () => {
   const packed = JSON.parse(await npm('pack', '--json', ...packages.map((p) => p.path))) as { filename: string }[];
   const files = packed.map((p) => `./${p.filename.replace('@', '').replace('/', '-')}`);
   await npm('install', '--offline', '--legacy-peer-deps', '--ignore-scripts', '--no-audit', '--no-fund', ...files);
-  // What they ask of the application, react and such, comes from the pinned packages; nothing else is there.
+  // Link the peer dependencies, such as react, from the repository's pinned packages. Nothing else is installed.
   const peers = packages.flatMap((p) => Object.keys(p.peers)).flatMap((name) => [name, `@types/${name}`]);
   for (const name of new Set(peers)) {
     const [there, here] = [root, project].map((folder) => join(folder, 'node_modules', name));
@@ -58,7 +58,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('each entry point gives the same to import and to require', async () => {
+test('each entry point has the same exports with import and with require', async () => {
   const names = packages.flatMap((p) => p.entries);
   const keysOf = async (type: string, load: string) => {
     const code = `for (const name of ${JSON.stringify(names)}) console.log(name + ': ' +
@@ -70,21 +70,21 @@ test('each entry point gives the same to import and to require', async () => {
   assert.equal(await keysOf('commonjs', 'require'), esm);
 });
 
-test('kalam-link is @kalamdb/client by another name', async () => {
+test('kalam-link re-exports @kalamdb/client instead of copying it', async () => {
   const code = "for (const [a, b] of [await Promise.all([import('kalam-link'), import('@kalamdb/client')]), " +
     "[require('kalam-link'), require('@kalamdb/client')]]) if (a.KalamError !== b.KalamError) throw 'a copy'";
   const evaluate = `const require = (await import('node:module')).createRequire(process.cwd() + '/x.js'); ${code}`;
   await run(process.execPath, ['--input-type=module', '-e', evaluate], { cwd: project });
 });
 
-test('its types hold in a strict project', async () => {
+test('the type declarations compile in a strict project', async () => {
   writeFileSync(join(project, 'use.mts'), program("import { Auth, createClient, KalamError } from '@kalamdb/client';"));
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
   const all = packages.flatMap((p) => p.entries).map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
   writeFileSync(join(project, 'all.mts'), all.join(''));
   const options = { strict: true, target: 'es2022', module: 'nodenext', lib: ['ES2023', 'DOM'], types: [],
-    skipLibCheck: true }; // Drizzle's declarations name packages that nobody has
-  // The client's own declarations need no such mercy.
+    skipLibCheck: true }; // Drizzle's declarations refer to packages that are not installed
+  // The client's own declarations must also compile without skipLibCheck.
   for (const [files, skipLibCheck] of [[['use.mts', 'use.cts', 'all.mts'], true], [['use.mts'], false]]) {
     const config = { compilerOptions: { ...options, skipLibCheck }, files };
     writeFileSync(join(project, 'tsconfig.json'), JSON.stringify(config));

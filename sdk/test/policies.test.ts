@@ -1,4 +1,5 @@
-// Watches of tables with policies: rows come and go with a membership, and what a policy refuses is taken back.
+// Tests watches on tables with policies. Rows appear and disappear when a membership changes, and optimistic writes
+// that a policy rejects are rolled back.
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, test } from 'node:test';
 import { Auth, createClient, LogLevel, type Client, type Watch } from '@kalamdb/client';
@@ -51,9 +52,9 @@ async function follow(...query: [string, object?]): Promise<Watch<Post>> {
   return watch;
 }
 
-test('rows come and go with a membership, also while there is no connection', async () => {
+test('rows appear and disappear with a membership, even while the client is disconnected', async () => {
   const watches = await Promise.all([follow('p.posts', { orderBy: '_seq' }), follow('p.posts', { last: 3 }),
-    follow('SELECT body FROM p.posts ORDER BY body')]); // known by their key, run again, known by their _seq
+    follow('SELECT body FROM p.posts ORDER BY body')]); // keyed by primary key, re-evaluated, and keyed by _seq
   const show = (all: string) => eventually(() => assert.deepEqual(watches.map(bodies), [all, all.slice(-3), all]));
   await join(2);
   await show('bd');
@@ -71,7 +72,7 @@ test('rows come and go with a membership, also while there is no connection', as
   await show('de');
 });
 
-test('a write that policies refuse, or that finds no row, is taken back', async () => {
+test('an optimistic write is rolled back if a policy rejects it or it matches no row', async () => {
   await join(1);
   const posts = await follow('p.posts', { orderBy: 'id' });
   const refused = posts.insert({ id: 5, room: 2, body: 'e' });
@@ -83,13 +84,13 @@ test('a write that policies refuse, or that finds no row, is taken back', async 
   assert.deepEqual(await Promise.all(unfound), [undefined, undefined]);
   assert.equal(bodies(posts), 'ac');
 
-  // Room 0 is a letterbox.
+  // The policies allow inserting into room 0, but not reading from it.
   await assert.rejects(posts.insert({ id: 6, room: 0 }), { sqlstate: '42501' });
   await client.insert('p.posts', { id: 6, room: 0, body: 'f' });
   assert.equal(bodies(posts), 'ac');
 });
 
-test('a write that meets the end of its membership does not stay', async () => {
+test('a write that races with the removal of the membership leaves no row in the watch', async () => {
   const posts = await follow('p.posts');
   for (let id = 10; id < 20; id++) {
     await join(1);
@@ -98,7 +99,7 @@ test('a write that meets the end of its membership does not stay', async () => {
   }
 });
 
-test('a table that is closed leaves no rows', async () => {
+test('disabling row-level security fails the watches and clears their rows', async () => {
   await join(1);
   const watches = await Promise.all([follow('p.posts'), follow('p.posts', { last: 3 })]);
   await root('ALTER TABLE p.posts DISABLE ROW LEVEL SECURITY');

@@ -1,4 +1,4 @@
-// The hooks in a browser, in strict mode, against a real server.
+// Tests the React hooks in a browser, in strict mode, against a real server.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
@@ -52,7 +52,7 @@ async function begin(scene: Scene, ...bodies: string[]): Promise<void> {
 const texts = () => page.locator('li').allTextContents();
 const status = (text: string) => page.locator('p', { hasText: text }).waitFor();
 
-test('rows live, in strict mode, with one subscription; a write is seen at once', async () => {
+test('useLiveQuery uses one subscription in strict mode, and shows inserts and optimistic writes', async () => {
   await begin('list', 'one');
   await status('live');
   assert.deepEqual(await texts(), ['one']);
@@ -66,7 +66,7 @@ test('rows live, in strict mode, with one subscription; a write is seen at once'
   assert.deepEqual(site.complaints, []);
 });
 
-test("an agent's changes come with its rows, and go with their undo", async () => {
+test("an agent's pending changes appear with its rows, and disappear after an undo", async () => {
   await client.query("CREATE TABLE app.own (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
   const [{ secret }] = await client.sql<{ secret: string }>`CREATE TOKEN 'helper' WITH (SCOPE = 'read, write')`;
   await begin('review');
@@ -78,7 +78,7 @@ test("an agent's changes come with its rows, and go with their undo", async () =
   assert.deepEqual(site.complaints, []);
 });
 
-test('null asks nothing, an error has its code, and Suspense waits for the rows', async () => {
+test('a null query stays idle, an error has its code, and Suspense waits for the rows', async () => {
   await begin('idle');
   await status('idle');
   await begin('missing');
@@ -90,7 +90,7 @@ test('null asks nothing, an error has its code, and Suspense waits for the rows'
   assert.deepEqual(site.complaints, []);
 });
 
-test('a page rendered on a server is taken over without a difference, and goes on', async () => {
+test('a server-rendered page hydrates without a mismatch, and then receives changes', async () => {
   await begin('list', 'rendered');
   const preloaded = await client.preload('SELECT id, body FROM app.notes ORDER BY id');
   const initial = JSON.parse(JSON.stringify(preloaded)) as Preloaded;
@@ -108,7 +108,7 @@ test('a page rendered on a server is taken over without a difference, and goes o
   assert.deepEqual(site.complaints, []);
 });
 
-test('unmounted while it loads, hidden and shown again', async () => {
+test('a component can be unmounted while loading, and hidden and shown again', async () => {
   await begin('list', 'one');
   await page.evaluate(() => unmount());
   await begin('list', 'one');
@@ -122,7 +122,7 @@ test('unmounted while it loads, hidden and shown again', async () => {
   assert.deepEqual(site.complaints, []);
 });
 
-test('of 10,000 rows only those that have changed are rendered again', async () => {
+test('in a list of 10,000 rows, only the changed row is rendered again', async () => {
   await begin('list');
   await status('live');
   const values = Array.from({ length: 10_000 }, (_, i) => `(${i + 1}, 'row ${i + 1}')`);
@@ -139,7 +139,7 @@ test('of 10,000 rows only those that have changed are rendered again', async () 
   assert.deepEqual([now.rows - before.rows, now.lists - before.lists], [2, 2], 'strict mode renders twice');
 });
 
-test('contexts, as older applications have them', async () => {
+test('the hooks and components for older applications and for Drizzle tables work', async () => {
   await begin('older', 'one', 'two');
   await status('live false');
   await page.locator('b', { hasText: '2' }).waitFor();

@@ -1,5 +1,5 @@
-// The copy that `createRows` keeps, against a plain one. A server in a few lines tells of random writes as the real one
-// does, through breaks and resyncs.
+// Compares the result set that `createRows` maintains with a simple model. The model emits events for random writes as
+// the real server does, including disconnects and resyncs.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { LiveEvent } from '../client/src/live.js';
@@ -9,7 +9,7 @@ import { createRows } from '../client/src/rows.js';
 import { type Random, scaled, seeded } from '../../tests/it/lib/random.js';
 import { ack, batch, column, insert, remove, update } from './lib/events.js';
 
-/** By what rows are known; `twins` are known by their values, and some have the same. */
+/** The kinds of row identity. With `duplicates`, rows are identified by their values, and some rows are identical. */
 const identities = ['pk', 'pair', '_seq', 'values', 'twins'] as const;
 type Identity = (typeof identities)[number];
 
@@ -20,11 +20,11 @@ class Model {
   private readonly whole: boolean;
   private readonly schema: Column[];
   private readonly rows = createRows();
-  /** In the order of their last change, as the server reads them. */
+  /** The rows in the order of their last change, which is the order in which the server reads them. */
   private table: Row[] = [];
-  /** The same rows in the places where the client shows them. */
+  /** The rows in the order in which the client is expected to list them. */
   private places: Row[] = [];
-  /** As they were before the break. */
+  /** The client's rows at the time of the last disconnect. */
   private known: Row[] = [];
   private seq = 0;
   private missed: LiveEvent[] | undefined = [];
@@ -45,7 +45,7 @@ class Model {
   private sent(row: Row): Row {
     return Object.fromEntries(this.schema.map(({ name }) => [name, row[name]]));
   }
-  /** What is said of a version that is gone. */
+  /** Returns the `old_values` entry that the server sends for a replaced or deleted row version. */
   private gone(row: Row, seq: string): Row {
     const known = Object.fromEntries(keysOf[this.identity].map((key) => [key, row[key]]));
     return this.whole ? known : { ...known, _seq: seq, _prev_seq: row._seq };
@@ -92,7 +92,7 @@ class Model {
     this.known = [...this.places];
     assert.equal(this.rows.apply({ type: 'reconnecting' }), false);
   }
-  /** After it the rows are there; until then what was there is shown. */
+  /** Simulates a (re)connect. Checks that the previous rows stay visible until the last batch has arrived. */
   enter(resync = this.whole || this.random.chance(0.5)): void {
     const events: LiveEvent[] = [ack(this.schema, { resync, order: this.order })];
     if (resync) {
@@ -112,7 +112,7 @@ class Model {
     assert.equal(this.rows.apply(batch([], false)), true);
     this.missed = undefined;
   }
-  /** Of all rows anew, those that were known keep their places. */
+  /** Computes the expected order after a resync: known rows keep their relative order, and new rows follow them. */
   private settle(): void {
     const rest = [...this.table];
     const known = this.known.flatMap((row) => {
@@ -129,7 +129,7 @@ class Model {
     if (this.identity === 'twins') {
       assert.deepEqual(text(list).sort(), text(expected).sort());
     } else {
-      // sort() keeps equal ones in their places
+      // sort() is stable, so equal rows keep their order.
       assert.deepEqual(text(list), text(this.order ? expected.sort(compareRows(this.order, this.schema)) : expected));
       const before = new Map(this.last.map((row) => [JSON.stringify(row), row]));
       for (const row of list) {
@@ -144,7 +144,7 @@ class Model {
 const byNumber = [{ column: 'n', desc: true, nulls_first: true }];
 for (const identity of identities) {
   for (const order of [undefined, byNumber]) {
-    test(`rows known by ${identity}, ${order ? 'ordered' : 'in their places'}, equal those of the server`, () => {
+    test(`rows identified by ${identity}, ${order ? 'sorted' : 'unsorted'}, match the server's rows`, () => {
       const random = seeded(`rows by ${identity}`);
       for (let run = scaled(8); run > 0; run--) {
         const model = new Model(random, identity, order);
@@ -165,7 +165,7 @@ for (const identity of identities) {
   }
 }
 
-test('columns that are sent for the order alone order the rows, and are not shown', () => {
+test('hidden sort columns determine the order, but are removed from the rows', () => {
   const rows = createRows();
   const schema = [column('id', 'Int', 'pk'), column('at', 'Timestamp')];
   rows.apply(ack(schema, { order: [{ column: 'at', desc: true, nulls_first: true, hidden: true }] }));
@@ -174,7 +174,7 @@ test('columns that are sent for the order alone order the rows, and are not show
   assert.deepEqual(rows.list(), [{ id: 3 }, { id: 1 }, { id: 2 }]);
 });
 
-test('addresses sort as on the server', () => {
+test('IP addresses sort in the same order as on the server', () => {
   const rising = [
     '0.0.0.0/0', '9.9.9.9', '10.0.0.0/8', '10.255.0.0/8', '10.0.0.0/9', '10.0.0.0', '10.1.0.0/16', '10.1.0.7/16',
     '10.1.0.7', '100.0.0.1', '::/0', '::1', '::ffff:1.2.3.4', '2001:db8::/32', '2001:db8::5/32', '2001:db8::5/64',

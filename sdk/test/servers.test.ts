@@ -1,4 +1,4 @@
-// Clients that are given several addresses: proxies in front of one server stand for the servers of a cluster.
+// Tests clients that have several server URLs. In most tests, proxies in front of one server simulate a cluster.
 import assert from 'node:assert/strict';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
@@ -42,7 +42,7 @@ function create(more?: Partial<ClientOptions>): Client {
 }
 const inUse = (client: Client) => proxies.find(({ url }) => url === client[core].servers.url)!;
 
-test('live queries, reads and writes with a key go on while one server after the other goes away', async () => {
+test('live queries, reads and idempotent writes continue while servers fail one by one', async () => {
   const client = create();
   const seen: number[] = [];
   let highest = 0n;
@@ -70,7 +70,7 @@ test('live queries, reads and writes with a key go on while one server after the
     await write();
     await sees();
   }
-  inUse(client).stop(); // the last one
+  inUse(client).stop(); // the last running proxy
   await eventually(() => assert.ok(client.isReconnecting()));
   const reading = client.sql`SELECT 'yes' AS it`;
   await server.root().ok(`INSERT INTO sdk.t VALUES (${++last}, 0)`);
@@ -82,7 +82,7 @@ test('live queries, reads and writes with a key go on while one server after the
   await Promise.all([proxies[0]!.open(), proxies[2]!.open()]);
 });
 
-test('a client begins with whichever server answers, and logs in there', async () => {
+test('a client connects and logs in at the first server that responds', async () => {
   proxies[0]!.stop();
   const client = create({ auth: Auth.basic('ann', 'Long-Enough-7!') });
   assert.deepEqual(await client.sql`SELECT CURRENT_USER() AS me`, [{ me: 'ann' }]);
@@ -90,7 +90,7 @@ test('a client begins with whichever server answers, and logs in there', async (
   await proxies[0]!.open();
 });
 
-test('a write without a key is sent again only when it cannot have arrived', async () => {
+test('a write without an idempotency key is retried only if it cannot have reached the server', async () => {
   const client = create({ repeatWrites: false });
   await client.query('SELECT 1');
   inUse(client).stop();
@@ -106,7 +106,7 @@ test('a write without a key is sent again only when it cannot have arrived', asy
   await proxies[0]!.open();
 });
 
-/** The server does what the next such request says, and its answer is lost. */
+/** Runs `work`. The first request whose body matches `of` is executed by the server, but its response is dropped. */
 async function withLostAnswer<T>(of: RegExp, work: () => Promise<T>): Promise<T> {
   const { fetch } = globalThis;
   globalThis.fetch = async (url, init) => {
@@ -122,7 +122,7 @@ async function withLostAnswer<T>(of: RegExp, work: () => Promise<T>): Promise<T>
   return result;
 }
 
-test('writes and transactions whose answers are lost happen once', async () => {
+test('writes and transactions are applied once when their responses are lost', async () => {
   const client = create();
   const add = 'UPDATE sdk.t SET n = n + 1 WHERE id = -3';
   await client.insert('sdk.t', { id: -3, n: 0 });
@@ -133,10 +133,10 @@ test('writes and transactions whose answers are lost happen once', async () => {
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
   assert.equal(String(text).length, 100_000, 'also with an answer that cannot be kept');
-  await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users'); // in no transaction, so without a key
+  await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users'); // non-transactional, so it has no key
 });
 
-test('a transaction that meets a conflict begins again at once: its COMMIT is not repeated', async () => {
+test('a transaction restarts after a conflict, without retrying its COMMIT', async () => {
   const client = create();
   const { fetch } = globalThis;
   let [attempts, commits] = [0, 0];
@@ -148,7 +148,7 @@ test('a transaction that meets a conflict begins again at once: its COMMIT is no
   assert.deepEqual([attempts, commits], [2, 2]);
 });
 
-test('a server that falls silent is left', async () => {
+test('the client fails over from a server that stops responding', async () => {
   const client = create({ pingIntervalMs: 50 });
   await client.connect();
   const silent = inUse(client);
@@ -157,7 +157,7 @@ test('a server that falls silent is left', async () => {
   await client.connect();
 });
 
-test('a client that is asked to move gives up on a server that says nothing', async (t) => {
+test('a client that is asked to move skips a server that does not respond', async (t) => {
   const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
   new WebSocketServer({ server: crowded }).on('connection', (ws) => ws.once('message', () => {
     ws.send('{"type":"auth_success","user":"root"}');
@@ -165,14 +165,14 @@ test('a client that is asked to move gives up on a server that says nothing', as
     ws.on('close', () => clearInterval(asking));
   }));
   const url = [`http://127.0.0.1:${await listen(crowded)}`, `http://127.0.0.1:${await listen(silent)}`, server.url];
-  t.mock.method(Math, 'random', () => 0.5); // the addresses keep their order
+  t.mock.method(Math, 'random', () => 0.5); // prevents shuffling of the URLs
   const told: string[] = [];
   const client = create({ url, onConnect: () => told.push('connected'), onDisconnect: () => told.push('lost') });
   await client.connect();
   await eventually(() => assert.deepEqual(told, ['connected', 'connected']), 20_000);
 });
 
-test('a server of a cluster that stops sends its clients to another one first, and takes no new ones', async () => {
+test('a stopping node first moves its clients to another node, and accepts no new clients', async () => {
   const nodes = await startCluster();
   try {
     const root = (await findLeader(nodes)).root();
@@ -212,7 +212,7 @@ test('a server of a cluster that stops sends its clients to another one first, a
   }
 });
 
-test('a client that has seen a recovered cluster does not follow two servers from before the recovery', async () => {
+test('a client that has seen a recovered cluster ignores two nodes from before the recovery', async () => {
   const links = new Links();
   const nodes = await startCluster({}, undefined, links);
   const [survivor, old] = [nodes[2]!, nodes.slice(0, 2)];
@@ -221,7 +221,7 @@ test('a client that has seen a recovered cluster does not follow two servers fro
     const leader = await findLeader(nodes);
     await leader.root().all("CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     const { token } = await leader.createUser('ann', 'dba');
-    await ids(survivor); // it has all of that
+    await ids(survivor); // wait until the survivor has applied these changes
     await Promise.all(nodes.map((node) => node.kill()));
     assert.equal(recover(survivor).status, 0);
     links.isolate(3);
@@ -235,7 +235,7 @@ test('a client that has seen a recovered cluster does not follow two servers fro
     await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) =>
       void seen.push(...('rows' in event ? event.rows.map((row) => row.id) : []))).ready;
     await survivor.kill();
-    await eventually(() => assert.ok(attempts > 6)); // each address, twice
+    await eventually(() => assert.ok(attempts > 6)); // two attempts for each URL
     await assert.rejects(client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }));
     assert.deepEqual(await eventually(() => ids(old[0]!)), [-1]);
 
@@ -250,7 +250,7 @@ test('a client that has seen a recovered cluster does not follow two servers fro
   }
 });
 
-test('writes that wait, and the connection of all tabs, have the name of the first address', async () => {
+test('the offline queue and the lock for shared tabs are named after the first URL', async () => {
   const [first, second] = proxies.map(({ url }) => url);
   const browser = await openBrowser();
   const site = await Site.start({

@@ -1,4 +1,4 @@
-// Who the client is: tokens that end while it works, and answers that ask it to come again.
+// Tests authentication in the client: tokens that expire during use, changes of user, and retryable responses.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { createServer, type IncomingMessage } from 'node:http';
@@ -23,7 +23,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-// As the server makes them, for some seconds.
+// Returns an access token in the server's format that expires after the given number of seconds.
 function token(user: string, seconds: number, role = 'user'): string {
   const now = Math.floor(Date.now() / 1000);
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
@@ -32,7 +32,7 @@ function token(user: string, seconds: number, role = 'user'): string {
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
 
-// A client, how often its provider was asked, what became of its connection, and the rows of s.t.
+// Creates a client with a live query on s.t. `seen` has the rows and counts auth provider calls and disconnects.
 async function follow(provide: () => AuthCredentials) {
   const seen = { asked: 0, disconnected: 0, rows: [] as Row[] };
   const client = createClient({
@@ -47,10 +47,10 @@ async function follow(provide: () => AuthCredentials) {
   return { client, seen, ids };
 }
 
-test('a token is renewed on the open connection before it ends', async () => {
+test('a token is renewed on the open connection before it expires', async () => {
   const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
   const begin = Date.now();
-  await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // longer than the first token
+  await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // outlast the first token
   await eventually(() => assert.ok(seen.asked >= 3, `asked ${seen.asked} times`));
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));
@@ -59,7 +59,7 @@ test('a token is renewed on the open connection before it ends', async () => {
   await client.disconnect();
 });
 
-test('a changed role, and another user: subscriptions go on with the rows of whom the token names', async () => {
+test('after a change of role or user, subscriptions continue with the rows of the current user', async () => {
   let credentials: AuthCredentials = Auth.basic('ann', password);
   const { client, seen, ids } = await follow(() => credentials);
   await client.query('INSERT INTO s.t VALUES (1)');
@@ -77,7 +77,7 @@ test('a changed role, and another user: subscriptions go on with the rows of who
   await client.disconnect();
 });
 
-test('wrong credentials reject at once, of queries and of subscriptions', async () => {
+test('queries and subscriptions fail immediately with invalid credentials', async () => {
   const client = createClient({ url: server.url, auth: Auth.basic('ann', 'guessed'), logLevel: 5 });
   await assert.rejects(client.query('SELECT 1'), { name: 'KalamError', status: 401 });
   await assert.rejects(client.live('SELECT id FROM s.t', () => undefined), { status: 401 });
@@ -86,7 +86,7 @@ test('wrong credentials reject at once, of queries and of subscriptions', async 
   await assert.rejects(stale.live('SELECT id FROM s.t', () => undefined), { code: 'INVALID_CREDENTIALS' });
 });
 
-// Answers each request by the next of `answers`, and tells what it was asked.
+// Starts an HTTP server that replies to each request with the next of `responses`, and records the requests.
 async function scripted(answers: [status: number, body: unknown, headers?: Record<string, string>][]) {
   const asked: { request: IncomingMessage; atMs: number }[] = [];
   const listener = createServer((request, response) => {
@@ -101,7 +101,7 @@ async function scripted(answers: [status: number, body: unknown, headers?: Recor
 
 const overloaded = { status: 'error', error: { code: 'OVERLOADED', message: 'Try again', retryable: true } };
 
-test('what reads, or has a key, is sent again when the server asks for it; other writes are not', async () => {
+test('reads and writes with an idempotency key are retried after a 503, but other writes are not', async () => {
   const again = { 'retry-after': '1' };
   const { asked, client, close } = await scripted([
     [503, overloaded, again], [200, { status: 'success', results: [], took: 1 }], [503, overloaded],
@@ -118,8 +118,8 @@ test('what reads, or has a key, is sent again when the server asks for it; other
   close();
 });
 
-test('after disconnect nothing of the user before is used, nor what was asked for before', async () => {
-  await server.createUser('eve'); // whose role has never changed
+test('after disconnect(), neither the old token nor a pending token request is reused', async () => {
+  await server.createUser('eve'); // a user whose role has never changed
   let name = 'eve';
   let answer = () => {};
   const provide = () => {
@@ -137,7 +137,7 @@ test('after disconnect nothing of the user before is used, nor what was asked fo
     name = 'eve';
     assert.equal(await ask(client), 'eve');
     await client.disconnect();
-    const early = client.query('SELECT 1'); // begins as eve, and goes on while ben comes
+    const early = client.query('SELECT 1'); // starts as eve, and is still pending when ben logs in
     await new Promise(setImmediate);
     const answerEarly = answer;
     await client.disconnect();
@@ -149,7 +149,7 @@ test('after disconnect nothing of the user before is used, nor what was asked fo
   }
 });
 
-test('a refused token is not used again, also by who was asking for one already', async () => {
+test('a rejected token is not reused, even by a caller that was already waiting for a token', async () => {
   const login = (access_token: string): [number, unknown] => [200, { access_token }];
   const { url, close } = await scripted([login('first'), login('second')]);
   const tokens = createTokens(createServers(url), async () => Auth.basic('ann', password));
@@ -158,7 +158,7 @@ test('a refused token is not used again, also by who was asking for one already'
   close();
 });
 
-test('after logout the token is no good to anybody, and the next call asks who is there', async () => {
+test('logout revokes the token, and the next call invokes the auth provider again', async () => {
   let name = 'ann';
   const client = createClient({ url: server.url, authProvider: () => Auth.basic(name, password) });
   const me = () => client.sql<{ me: string }>`SELECT CURRENT_USER() AS me`;
@@ -173,13 +173,13 @@ test('after logout the token is no good to anybody, and the next call asks who i
   await client.disconnect();
 });
 
-test('names are those that people have', async () => {
+test('user names with non-ASCII characters are decoded from the token', async () => {
   const tokens = createTokens(createServers(server.url), () => Auth.jwt(token('Jürgen 😀', 600)));
   await tokens.fresh();
   assert.equal(await tokens.user(), 'Jürgen 😀');
 });
 
-test('an aborted call rejects, and the server stops working on it', async () => {
+test('an aborted call rejects, and the server cancels the query', async () => {
   const client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
   const slow = "SELECT COUNT(*) FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0";
   const running = () => server.root().value(

@@ -1,4 +1,4 @@
-// Several tabs of one browser with one connection between them.
+// Tests several browser tabs that share one connection.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Browser, Page } from 'playwright-core';
@@ -38,7 +38,7 @@ async function connections(): Promise<number> {
   return Number(/^kalamdb_connections\{protocol="websocket"\} (\d+)/m.exec(text)?.[1]);
 }
 
-test('one connection serves all tabs, and the next tab takes over without a gap', async () => {
+test('all tabs share one connection, and another tab takes it over without losing events', async () => {
   const ann = await server.createUser('ann', 'dba');
   await ann.ok("INSERT INTO sdk.notes VALUES (1, 'x')");
   const address = `${site.url}/#${server.url},${ann.token}`;
@@ -60,7 +60,7 @@ test('one connection serves all tabs, and the next tab takes over without a gap'
   await shows(pages, '1,2,3');
   assert.equal(await connections(), 1);
 
-  await pages.pop()!.close(); // one that follows: the leader ends its subscriptions
+  await pages.pop()!.close(); // close a follower tab; the leader tab must end its subscriptions
   await eventually(async () => assert.equal((await ann.rows('SELECT live_id FROM system.live')).length, 1));
   await ann.ok("INSERT INTO sdk.notes VALUES (4, 'x')");
   await shows(pages, '1,2,3,4');

@@ -1,4 +1,4 @@
-// What applications do with files, for every place that they run in: uploads with progress, an end, and errors.
+// A program that tests file uploads with progress, cancellation and errors. It runs both on Node and in a browser.
 import { Auth, createClient, type FileRef, type UploadProgress } from '@kalamdb/client';
 import type { Surroundings } from './generations/lib.js';
 
@@ -29,12 +29,12 @@ export async function run({ url, token }: Surroundings): Promise<void> {
     `progress: ${percents}`);
 
   check((await codeOf(client.queryWithFiles(insert, { other: scan }, [2]))) === 'MISSING_FILE', 'no such part');
-  // The server answers before all of it has come.
+  // The server responds before it has received the whole request body.
   const large = new Blob(Array.from({ length: 20 }, () => scan));
   const refused = await codeOf(client.queryWithFiles(insert, { scan: large }, [2], () => undefined));
   check(refused === 'FILE_TOO_LARGE', `too large: ${refused}`);
 
-  // So large that the first news of it come long before its end.
+  // The file is large enough that the first progress event occurs long before the upload ends.
   const end = new AbortController();
   const lasting = new Blob(Array.from({ length: 19 }, () => scan));
   const sending = codeOf(client.queryWithFiles(

@@ -1,4 +1,4 @@
-// Cells, rows and plain values: from texts and numbers as such, and from a column of each type as the server sends it.
+// Tests cells, rows and plain values, built both from JavaScript values and from server results for every column type.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { inspect } from 'node:util';
@@ -17,7 +17,7 @@ const photo = { id: '12345', sub: 'f0001', name: 'photo.jpg', size: 1536, mime: 
 const users = { baseUrl: 'http://localhost:8080', namespace: 'default', table: 'users' };
 
 type Accessor = Extract<keyof KalamCellValue, `as${string}`>;
-/** Each line: what an accessor makes of values. */
+/** Test cases for each accessor, as pairs of an input value and the expected result. */
 const conversions: [Accessor, [unknown, unknown][]][] = [
   ['asString', [['a', 'a'], [42, '42'], [false, 'false'], [{ a: [1] }, '{"a":[1]}'], [null, null], [undefined, null]]],
   ['asInt', [[3.9, 3], [-3.9, -3], ['99', 99], ['1.5', 1], [true, 1], [false, 0], ['', null], ['a', null],
@@ -45,7 +45,7 @@ for (const [accessor, cases] of conversions) {
   });
 }
 
-test('dates come from microseconds, milliseconds, days and texts, and never depend on the time zone', () => {
+test('dates convert from microseconds, milliseconds, days and strings, in any time zone', () => {
   const iso = (value: unknown, type?: DataType) => cell(value, type).asDate()?.toISOString() ?? null;
   assert.equal(iso(1704067200000), '2024-01-01T00:00:00.000Z');
   assert.equal(iso('1772964000000000'), '2026-03-08T10:00:00.000Z');
@@ -55,7 +55,7 @@ test('dates come from microseconds, milliseconds, days and texts, and never depe
   assert.equal(iso('room 1'), null);
   assert.equal(iso('2026-13-08'), null);
   assert.equal(iso(null), null);
-  // The type of the column decides: an hour of 1970, which untyped would be milliseconds.
+  // The column type determines the unit. This value is one hour in microseconds; untyped, it would be milliseconds.
   assert.equal(iso(3_600_000_000, 'Timestamp'), '1970-01-01T01:00:00.000Z');
   assert.equal(iso(-1, 'Timestamp'), '1969-12-31T23:59:59.999Z');
   assert.equal(iso(20484, 'Date'), '2026-01-31T00:00:00.000Z');
@@ -69,7 +69,7 @@ test('dates come from microseconds, milliseconds, days and texts, and never depe
   assert.equal(day(null, 'Timestamp'), null);
 });
 
-test('a cell prints as its value, as text, JSON and on the console', () => {
+test('a cell prints as its value in strings, in JSON and on the console', () => {
   assert.deepEqual([null, 'a', 42, { a: 1 }].map((v) => String(cell(v))), ['NULL', 'a', '42', '{"a":1}']);
   const row = wrapRowMap({ id: '1', tags: ['x'], gone: null });
   assert.equal(JSON.stringify(row), '{"id":"1","tags":["x"],"gone":null}');
@@ -82,7 +82,7 @@ test('a cell prints as its value, as text, JSON and on the console', () => {
   assert.equal(cell(cell(1)).asInt(), 1);
 });
 
-test('SeqId takes a _seq apart, exactly', () => {
+test('SeqId decodes the parts of a _seq without losing precision', () => {
   const seq = SeqId.from((5500n << 22n) | (7n << 12n) | 21n);
   assert.equal(seq.timestampMillis(), 1704067205500);
   assert.equal(seq.timestampSeconds(), 1704067205);
@@ -101,7 +101,7 @@ test('SeqId takes a _seq apart, exactly', () => {
   }
 });
 
-test('files have names, sizes, kinds and addresses', () => {
+test('FileRef provides names, sizes, type descriptions and URLs', () => {
   const file = FileRef.from(JSON.stringify(photo))!;
   assert.deepEqual(file.toObject(), photo);
   assert.deepEqual(JSON.parse(file.toJson()), photo);
@@ -123,7 +123,7 @@ test('files have names, sizes, kinds and addresses', () => {
   assert.equal(cell('text').asFileUrl('http://h', 'ns', 't'), null);
 });
 
-test('a KalamRow knows its table', () => {
+test('a KalamRow builds file URLs from its table', () => {
   const [row] = wrapRows([{ id: 1, avatar: photo, none: null as unknown }], users);
   assert.ok(row instanceof KalamRow);
   assert.equal(row.cell('id').asInt(), 1);
@@ -138,7 +138,7 @@ test('a KalamRow knows its table', () => {
   assert.ok(row.cell('missing' as 'id').isNull());
 });
 
-// One column of each type, a row with values and one with NULLs.
+// The SQL type and a literal for one column of each type. The table has one row with these values and one with NULLs.
 const columns = {
   id: ['BIGINT PRIMARY KEY', '9007199254740993'],
   yes: ['BOOLEAN', 'TRUE'],
@@ -181,19 +181,19 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('plain values of each type, over HTTP', () => {
+test('every type converts to a plain value over HTTP', () => {
   const rows = answer.rows!.map(plain(answer.schema as never));
   assert.deepEqual(rows, [expected, nulls]);
   const [row] = answer.rows!.map(plain<{ id: bigint }>(answer.schema as never, { bigint: 'bigint' }));
   assert.equal(row.id, 9007199254740993n);
 });
 
-test('what is there for the order of a live query alone is no part of a row', () => {
+test('hidden sort columns of a live query are omitted from plain rows', () => {
   const schema = [{ name: 'a', data_type: 'Int', index: 0 }, { name: 'b', data_type: 'Int', index: 1, hidden: true }];
   assert.deepEqual(plain(schema as never)({ a: 1, b: 2, _prev_seq: '3' }), { a: 1, _prev_seq: '3' });
 });
 
-test('plain values of each type, over the WebSocket', async () => {
+test('every type converts to a plain value over WebSocket', async () => {
   const socket = await Socket.open(server.root());
   socket.subscribe('s', `SELECT ${names} FROM default.all_types`, {});
   const [ack, batch] = (await socket.take(2, 's')) as [Ack, Batch];
@@ -202,7 +202,7 @@ test('plain values of each type, over the WebSocket', async () => {
   await socket.close();
 });
 
-test('numbers in JSON keep every digit, and times as far as the server has them', async () => {
+test('numbers in JSON keep every digit, and timestamps work over the whole supported range', async () => {
   const root = server.root();
   const read = async (sql: string) => {
     const { schema, rows } = await root.ok(sql);
@@ -217,7 +217,7 @@ test('numbers in JSON keep every digit, and times as far as the server has them'
   const times = ['0001-01-01T00:00:00.000Z', '1500-01-01T00:00:00.001Z', '2999-12-31T23:59:59.999Z',
     '9999-12-31T23:59:59.999Z'];
   await client.query('CREATE TABLE default.far (id INT PRIMARY KEY, at TIMESTAMP)');
-  for (const [id, at] of times.entries()) { // a microsecond before the next millisecond
+  for (const [id, at] of times.entries()) { // each value is one microsecond before the next millisecond
     await client.query('INSERT INTO default.far VALUES ($1, $2)', [id, at.replace('Z', '999')]);
   }
   const found = await client.sql<{ id: number; at: Date }>`SELECT * FROM default.far ORDER BY at`;
@@ -227,7 +227,7 @@ test('numbers in JSON keep every digit, and times as far as the server has them'
   await client.disconnect();
 });
 
-test('cells of each type', () => {
+test('cell accessors convert every type', () => {
   const [row, empty] = answer.rows!.map(wrapper(answer.schema as never));
   assert.equal(row.id.asBigInt(), 9007199254740993n);
   assert.equal(row.yes.asBool(), true);

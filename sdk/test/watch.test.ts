@@ -17,12 +17,12 @@ interface Message {
   m: number;
 }
 
-/** Looks at every snapshot for rows that are there twice, flicker, or go back to older values. */
+/** Checks every snapshot for duplicate rows, rows that disappear temporarily, and rows that revert to older values. */
 class Viewer {
-  /** What must be seen, by uid: rows that we have written. */
+  /** The rows that the watch has inserted, by uid. Every snapshot must contain them. */
   readonly mine = new Map<string, { key?: string; n: number; m: number; isTakenBack?: boolean }>();
   snapshots = 0;
-  /** A listener's errors are reported elsewhere. */
+  /** The first failed assertion. It is stored because errors thrown by a listener do not reach the test. */
   trouble: Error | undefined;
   see(snapshot: Snapshot<Message>): void {
     try {
@@ -50,7 +50,7 @@ class Viewer {
 }
 
 interface Play {
-  /** Without a primary key, rows that somebody else has changed meanwhile are not written. */
+  /** Whether the table has a primary key. If it has none, the scenario makes no concurrent updates. */
   hasKey?: boolean;
   refusals?: boolean;
   breaks?: boolean;
@@ -67,7 +67,7 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
     const isRefused = refusals === true && random.chance(0.2);
     for (const [uid, was] of isRefused ? viewer.mine : []) {
       if (uid === values.uid) {
-        viewer.mine.delete(uid); // will be taken back
+        viewer.mine.delete(uid); // the optimistic insert will be rolled back
       } else if (table.rows.some((row) => row.uid === uid && row.id === keys.id)) {
         was.isTakenBack = true;
       }
@@ -76,7 +76,8 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
   };
   let count = 0;
   const failed = (error: Error & { code?: string }) => {
-    const isExpected = error.code === 'REFUSED' || (refusals && error.code === 'NOT_FOUND'); // of a refused insert
+    // if the insert was rejected
+    const isExpected = error.code === 'REFUSED' || (refusals && error.code === 'NOT_FOUND');
     viewer.trouble ??= isExpected ? undefined : error;
   };
   for (let i = 0; i < 60; i++) {
@@ -103,7 +104,7 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
       } else {
         watch.insert({ body, uid, n: 0, m: 0 }).catch(failed);
         viewer.mine.set(uid, { n: 0, m: 0 });
-        viewer.look(watch.getSnapshot()); // seen at once
+        viewer.look(watch.getSnapshot()); // the row must be visible immediately
       }
     } else if (what < 7) {
       watch.update(row, { n: row.n + 1 }).catch(failed);
@@ -137,7 +138,7 @@ const plays: Record<string, Play> = {
   'in an order': { breaks: true, refusals: true, order: [{ column: 'n', desc: true, nulls_first: true }] },
 };
 for (const [name, options] of Object.entries(plays)) {
-  test(`optimistic rows are there once, never flicker and never go back: ${name}`, async () => {
+  test(`optimistic rows never duplicate, flicker or revert: ${name}`, async () => {
     const random = seeded(name);
     for (let run = scaled(30); run > 0; run--) {
       await play(random, options);
@@ -145,15 +146,15 @@ for (const [name, options] of Object.entries(plays)) {
   });
 }
 
-test('the answers of writes to one row overtake the live query, and the row does not come back or go', async () => {
+test('a row does not reappear or vanish when write responses arrive before the live events', async () => {
   const table = new Table();
   const watch = createWatches(table).watch<Message>('t');
   let shown: string[] = [];
   watch.subscribe(({ rows }) => shown.push(rows.map(({ body }) => body).join()));
   await table.settle();
   async function answered<T>(write: Promise<T>): Promise<T> {
-    await table.step(); // the commit
-    await table.step(); // its answer; events wait
+    await table.step(); // commit the write
+    await table.step(); // deliver the response, while the events stay queued
     return write;
   }
   async function told(): Promise<string[]> {
@@ -176,7 +177,7 @@ test('the answers of writes to one row overtake the live query, and the row does
   assert.deepEqual(await told(), ['second']);
 });
 
-test('equal watches are one, with one subscription that outlives its listeners for a while', async (t) => {
+test('equal watches share one subscription, which stays open briefly after the last listener', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const table = new Table();
   const { watch } = createWatches(table);
@@ -206,7 +207,7 @@ test('equal watches are one, with one subscription that outlives its listeners f
   assert.equal(one.getSnapshot().rows.length, 1);
 });
 
-test('null in place of the SQL asks nothing', async () => {
+test('a watch with a null query does not subscribe', async () => {
   const table = new Table();
   const none = createWatches(table).watch(null);
   let told: unknown;
@@ -217,7 +218,7 @@ test('null in place of the SQL asks nothing', async () => {
   await assert.rejects(none.insert({}), { code: 'INVALID_INPUT' });
 });
 
-test('an error keeps the rows, and refetch begins again', async () => {
+test('an error keeps the rows, and refetch() subscribes again', async () => {
   const table = new Table();
   table.commit('INSERT', { body: 'stays' }, {});
   const watch = createWatches(table).watch('t');
@@ -233,13 +234,13 @@ test('an error keeps the rows, and refetch begins again', async () => {
   assert.deepEqual(statuses, ['loading 0', 'live 1', 'error 1', 'reconnecting 1', 'live 1']);
 });
 
-test('refetch without a listener asks nothing, since nobody would end it', async () => {
+test('refetch() without a listener does not subscribe, because nothing would unsubscribe', async () => {
   const table = new Table();
   createWatches(table).watch('t').refetch();
   assert.equal(table.opened, 0);
 });
 
-test('rows are not shown to who comes after disconnect, be the watch a new one or an old one', async (t) => {
+test('after a disconnect, neither new nor existing watches show rows of the previous session', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const table = new Table();
   table.commit('INSERT', { body: 'secret' }, {});
@@ -263,7 +264,7 @@ test('rows are not shown to who comes after disconnect, be the watch a new one o
   assert.deepEqual(shown, ['loading 0']);
 });
 
-test('a preload that a lost connection interrupts has every row once', async () => {
+test('a preload that is interrupted by a reconnect returns every row once', async () => {
   const table = new Table();
   table.commit('INSERT', { body: 'one' }, {});
   const preloading = createWatches(table).preload('t');
@@ -275,7 +276,7 @@ test('a preload that a lost connection interrupts has every row once', async () 
   assert.deepEqual((await preloading).rows, [{ ...row, n: 1 }]);
 });
 
-test('what was preloaded is shown at once and gone on from', async () => {
+test('preloaded rows are shown immediately, and the subscription resumes after them', async () => {
   const table = new Table();
   table.commit('INSERT', { body: 'from the server' }, {});
   const preloading = createWatches(table).preload('t');
@@ -294,7 +295,7 @@ test('what was preloaded is shown at once and gone on from', async () => {
   assert.equal(watch.getServerSnapshot().rows[0], row);
 });
 
-test('writes before the first rows, and without a listener', async () => {
+test('writes work before the first rows have arrived, and without a listener', async () => {
   for (const isWatched of [true, false]) {
     const table = new Table();
     table.commit('INSERT', { body: 'same', uid: 'u1' }, {});
@@ -314,7 +315,7 @@ test('writes before the first rows, and without a listener', async () => {
   }
 });
 
-test('which table is written to', async () => {
+test('a watch rejects ambiguous write targets and invalid table names, filters and orders', async () => {
   const { watch } = createWatches(new Table());
   await assert.rejects(watch('SELECT a.id FROM a JOIN b USING (id)').insert({}), /Which table/);
   await assert.rejects(watch('t').update({} as never, { n: 1 }), /takes a row/);

@@ -1,4 +1,4 @@
-// Watches against a real server: what they show is what a SELECT gives.
+// Tests watches against a real server. The rows of a watch must equal the result of the same SELECT.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { createClient, type Client, type Snapshot, type Watch } from '@kalamdb/client';
@@ -27,7 +27,7 @@ interface Item {
 const live = (watch: Watch<Item>) => eventually(() => assert.equal(watch.getSnapshot().status, 'live'));
 const bodies = ({ rows }: Snapshot<Item>) => rows.map((row) => row.body).join();
 
-test('the last rows in an order', async () => {
+test('the option `last` returns the last rows in the given order', async () => {
   await client.query('CREATE TABLE w.items (id INT PRIMARY KEY, at INT, body TEXT)');
   await client.query(`INSERT INTO w.items VALUES (1, 10, 'a'), (2, 30, 'c'), (3, 20, 'b'), (4, 40, 'd')`);
   const watch = client.watch<Item>('w.items', { where: { at: [10, 20, 25, 30, 40] }, orderBy: 'at', last: 3 });
@@ -40,7 +40,7 @@ test('the last rows in an order', async () => {
   await eventually(() => assert.equal(bodies(watch.getSnapshot()), 'b,new,c'));
 });
 
-test('a row that is being written is one of the query, as it will be', async () => {
+test('optimistic rows get column defaults, and respect the filter, order and limit of a watch', async () => {
   await client.query(`CREATE TABLE w.tasks (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT NOT NULL,
     done BOOLEAN NOT NULL DEFAULT FALSE, owner TEXT NOT NULL DEFAULT CURRENT_USER(),
     at TIMESTAMP NOT NULL DEFAULT NOW())`);
@@ -71,7 +71,7 @@ test('a row that is being written is one of the query, as it will be', async () 
   const id = (await inserting).id;
 
   const ticking = open.update('2', { done: true });
-  assert.match(shown()[0]!, /^(a,)?c,new$/); // `a` moves up
+  assert.match(shown()[0]!, /^(a,)?c,new$/); // `a` may already have entered the last three rows
   assert.ok(first.getSnapshot().rows[1]!.done, 'other watches of the table see it too');
   const unticking = open.update('2', { done: false });
   assert.equal(shown()[0], 'b,c,new');
@@ -97,7 +97,7 @@ test('a JSON value is written back as it was read', async () => {
   assert.deepEqual(stored.map(({ v }) => v), values);
   assert.equal((await watch.update(0, { v: null }))!.v, null);
 
-  // A cell has JSON text, and stands for the value of that text.
+  // A cell contains JSON text. Writing the cell stores the JSON value, and does not encode the text as a string.
   await client.update('w.settings', 0, { v: '1.10' });
   const cell = (await client.queryOne('SELECT v FROM w.settings WHERE id = 0'))!.v;
   assert.equal((await watch.update(1, { v: cell }))!.v, '1.10');
@@ -106,7 +106,7 @@ test('a JSON value is written back as it was read', async () => {
   assert.deepEqual(await client.sql`SELECT v FROM w.settings WHERE id < 3`, Array(3).fill({ v: '1.10' }));
 });
 
-test('a STREAM table is written to as any other', async () => {
+test('a watch can insert into a STREAM table', async () => {
   await client.query("CREATE TABLE w.typing (who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
   const typing = client.watch<{ who: string }>('w.typing');
   typing.subscribe(() => undefined);
@@ -114,7 +114,7 @@ test('a STREAM table is written to as any other', async () => {
   await eventually(() => assert.deepEqual(typing.getSnapshot().rows.map((row) => row.who), ['ann']));
 });
 
-test('rows without a primary key', async () => {
+test('a watch can update and remove rows of a table without a primary key', async () => {
   await client.query('CREATE TABLE w.plain (id INT, at INT, body TEXT)');
   const watch = client.watch<Item>('SELECT * FROM w.plain ORDER BY at DESC');
   watch.subscribe(() => undefined);
@@ -129,14 +129,14 @@ test('rows without a primary key', async () => {
   await eventually(() => assert.equal(bodies(watch.getSnapshot()), 'two'));
 });
 
-test('rows that are not those of the table are not written to', async () => {
+test('a watch rejects writes if its rows do not contain the key of the table', async () => {
   await client.query('CREATE TABLE w.orders (id INT PRIMARY KEY, at INT, body TEXT)');
   await client.query("INSERT INTO w.orders VALUES (1, 2, 'a'), (2, 1, 'b')");
   const others = ['SELECT at AS id, count(*) AS n FROM w.orders GROUP BY at', 'SELECT max(id) AS id FROM w.orders',
     'SELECT id AS at, body FROM w.orders'];
   for (const sql of others) {
     const watch = client.watch<Item>(sql);
-    await assert.rejects(watch.remove('1'), { code: 'INVALID_INPUT' }, sql); // before there are rows
+    await assert.rejects(watch.remove('1'), { code: 'INVALID_INPUT' }, sql); // before the first rows have arrived
     watch.subscribe(() => undefined);
     await live(watch);
     await assert.rejects(watch.remove(watch.getSnapshot().rows[0]!), { code: 'INVALID_INPUT' }, sql);
@@ -148,7 +148,7 @@ test('rows that are not those of the table are not written to', async () => {
   assert.equal((await client.sql('SELECT id FROM w.orders')).length, 2);
 });
 
-test('after random writes of two clients a watch equals a fresh SELECT', async () => {
+test('after random writes by two clients, a watch equals a new SELECT', async () => {
   const random = seeded('watch a server');
   await client.query('CREATE TABLE w.random (id INT PRIMARY KEY, at INT, body TEXT)');
   const queries = [

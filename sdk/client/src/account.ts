@@ -1,8 +1,8 @@
-// Who is logged in at a client that was made without credentials.
+// Sign-up, login and logout for a client that was created without credentials.
 //
-// The session, that is, the answer to the last login, is kept in `storage`, which all tabs of a browser share. It is
-// read again whenever a token is needed, since another tab may have used the refresh token or logged out. The core
-// knows none of this: to it the account is an `authProvider`.
+// The session, which is the response to the last login, is saved in `storage`. All tabs of a browser share that
+// storage, so the session is read again whenever a token is needed: another tab may have used the refresh token or
+// logged out. The core only sees the account as an `authProvider`.
 import { timeLeft, type AuthCredentials } from './auth.js';
 import type { Core } from './core.js';
 import { KalamError, tell } from './errors.js';
@@ -10,7 +10,10 @@ import { post, type PostOptions } from './http.js';
 import type { LoginResponse, SignupResponse, User } from './messages.js';
 
 export interface AccountOptions {
-  /** Keeps who is logged in at a client without credentials. In a page `localStorage`; null: nothing is kept. */
+  /**
+   * Storage for the session of a client that has no credentials. The default in a browser is `localStorage`. With null,
+   * the session is held in memory only.
+   */
   storage?: {
     getItem(key: string): string | null;
     setItem(key: string, value: string): void;
@@ -18,28 +21,38 @@ export interface AccountOptions {
   } | null;
 }
 
-/** Of a client that was made without `auth` and `authProvider`. */
+/**
+ * Account methods. They require a client that was created without `auth` and `authProvider`, and otherwise throw a
+ * `KalamError` with the code `INVALID_INPUT`. The exception is `login()` without an argument.
+ */
 export interface AccountCalls {
-  /** Who is logged in: the same object until that changes. Asks no server. */
+  /** Returns the logged-in user, or null, without a request. The object stays the same until the user changes. */
   currentUser(): User | null;
-  /** Calls back with that, now and whenever it changes, also in another tab. */
+  /**
+   * Calls `listener` with the current user now, and after every change, including one made in another tab. Returns a
+   * function that removes the listener.
+   */
   onUser(listener: (user: User | null) => void): () => void;
   /**
-   * An anonymous user keeps id and rows. If the address has to be confirmed, `session` is null and `password` is
-   * optional: it only lets an anonymous user confirm on another device, by repeating it there.
+   * Creates an account. An anonymous user who signs up retains the same id and rows. If the address must be confirmed,
+   * `session` in the response is null and `password` is optional: it only allows an anonymous user to confirm on
+   * another device, by entering it again there.
    */
   signUp(account: { email: string; password?: string }): Promise<SignupResponse>;
-  /** Logs in. A client that has a password among its credentials takes no argument, and does so by itself, too. */
+  /**
+   * Logs in. If the client was created with `Auth.basic` credentials, pass no argument; such a client also logs in
+   * automatically.
+   */
   login(account?: { email: string; password: string } | { user: string; password: string }): Promise<LoginResponse>;
-  /** Makes an anonymous user, unless somebody is logged in already. */
+  /** Creates an anonymous user and logs in. If a user is already logged in, returns that session instead. */
   loginAnonymously(): Promise<LoginResponse>;
-  /** Completes a sign-up with the token of its mail, sets the password, and logs in. */
+  /** Completes a sign-up with the token from the confirmation email, sets the password, and logs in. */
   confirmEmail(token: string, password: string): Promise<LoginResponse>;
-  /** Asks for a mail with a token for `resetPassword`. */
+  /** Requests an email that contains a token for `resetPassword`. */
   forgotPassword(email: string): Promise<void>;
-  /** Logs in with a new password, and ends the user's other sessions. */
+  /** Sets a new password with the token from the reset email, logs in, and ends the user's other sessions. */
   resetPassword(token: string, password: string): Promise<LoginResponse>;
-  /** The same for a user who is logged in. */
+  /** Changes the password of the logged-in user, and ends the user's other sessions. */
   changePassword(old: string, password: string): Promise<LoginResponse>;
 }
 
@@ -48,12 +61,13 @@ export interface Account {
   readonly calls: AccountCalls & Pick<Core, 'logout'> & { refreshToken(token: string): Promise<LoginResponse> };
 }
 
-const RENEW_MS = 120_000; // before a token ends; the core asks for another one a minute before
+// Tokens are refreshed this long before they expire. The core requests a new one a minute before expiry.
+const RENEW_MS = 120_000;
 
-/** What the claims of a user are made of. */
+/** Returns a string that changes whenever the user's id, role, email or anonymous flag does. */
 const identity = (user?: User | null) => JSON.stringify([user?.id, user?.role, user?.email, user?.is_anonymous]);
 
-/** A page may be forbidden to keep anything. */
+/** Runs `work` and returns undefined if it throws. A browser can deny a page access to its storage. */
 function attempt<T>(work: () => T): T | undefined {
   try {
     return work();
@@ -69,7 +83,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
   const ask = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
     post<T>(servers, `/v1/api/auth/${route}`, body, more);
-  /** Sends the token of an anonymous user with the request, so that the user keeps the account. */
+  /** Sends the token of an anonymous user with the request, so that the account is converted and not replaced. */
   const askAsGuest = <T>(route: string, body: object) =>
     (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : ask<T>(route, body));
   let session = load();
@@ -94,7 +108,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   function keep(next: LoginResponse | null): void {
     attempt(() => storage!.removeItem(key));
     if (next && !attempt(() => [storage!.setItem(key, JSON.stringify(next))])) {
-      storage = null; // the session lasts as long as the page
+      storage = null; // storage is not writable, so the session lasts only until the page closes
     }
     adopt(next);
   }
@@ -105,7 +119,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   }
   globalThis.addEventListener?.('storage', () => current());
 
-  /** Tabs may do so at the same time: the server takes a refresh token again for some seconds. */
+  /**
+   * Renews the session. Several tabs may do this concurrently, because the server accepts a used refresh token for a
+   * few more seconds.
+   */
   async function refresh({ refresh_token: token, user: { id } }: LoginResponse): Promise<void> {
     const next = await ask('refresh', undefined, { token, repeatable: true }).catch((error: KalamError) => {
       if (error.status !== 401) {
@@ -113,7 +130,8 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
       }
     });
     if (current()?.refresh_token === token) {
-      keep(next?.user.id === id ? next : null); // another user is that of a cookie, in place of a token that has ended
+      // If the token has expired, the server may fall back to a cookie, which can belong to a different user.
+      keep(next?.user.id === id ? next : null);
     }
   }
 
@@ -123,7 +141,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     if (found && found.access_token === refused) {
       await refresh(found);
     } else if (found && timeLeft(found.access_token) < RENEW_MS) {
-      await refresh(found).catch(() => undefined); // without a network it still says who is here
+      await refresh(found).catch(() => undefined); // when offline, the old token still identifies the user
     }
     if (!session) {
       throw new KalamError('NOT_LOGGED_IN', 'not logged in: call login(), signUp() or loginAnonymously()');
@@ -134,7 +152,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     return { type: 'jwt', token: session.access_token };
   }
 
-  /** Whoever was logged in before leaves nothing. The cookies are the new user's already, and must stay. */
+  /**
+   * Switches to a new session. If a different user was logged in, ends that user's session and deletes that user's data
+   * from the device. The logout request omits cookies, because they already belong to the new user.
+   */
   async function enter(next: LoginResponse): Promise<LoginResponse> {
     const before = current();
     keep(next);
@@ -151,7 +172,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     calls: {
       currentUser: () => user,
       onUser(listener) {
-        const own = (now: User | null) => listener(now); // the same function may listen twice
+        const own = (now: User | null) => listener(now); // a wrapper, so that one function can be added twice
         listeners.add(own);
         tell(own, user);
         return () => void listeners.delete(own);
@@ -184,7 +205,7 @@ function refuse(): never {
   throw new KalamError('INVALID_INPUT', 'requires a client made without `auth` or `authProvider`');
 }
 
-/** The same calls of a client that has credentials. */
+/** Returns the account methods for a client that has credentials. Only `login()` without an argument works. */
 export const withoutAccount = ({ tokens }: Core): AccountCalls => ({
   login: async (account) => (account ? refuse() : tokens.login()),
   currentUser: refuse, onUser: refuse, signUp: refuse, loginAnonymously: refuse, confirmEmail: refuse,

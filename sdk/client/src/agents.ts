@@ -1,5 +1,5 @@
-// `@kalamdb/client/agents`: the tokens of a user's agents, their calls and changes, and undo. Each call is one
-// statement of docs/agents.md or docs/history.md, or reads a system relation.
+// `@kalamdb/client/agents`: manages the tokens of a user's agents, lists their calls and changes, and undoes changes.
+// The methods run the statements of docs/guides/agents.md and docs/guides/history.md, or read system relations.
 import { core, type Core } from './core.js';
 import { KalamError } from './errors.js';
 import type { RequestOptions } from './http.js';
@@ -11,23 +11,28 @@ import { plainValue } from './values/plain.js';
 export type { Pending, PendingOptions, PendingSnapshot, PendingWatch } from './pending.js';
 
 /**
- * `read`: what the user may read. `write`: the user's own rows. `write:shared`: rows that others can read too.
- * `define`: new tables, columns and indexes. `topic`: standing queries and messages. docs/agents.md has their limits.
+ * A permission of a token. docs/guides/agents.md describes the limits of each.
+ *
+ * - `read`: read everything that the user may read.
+ * - `write`: write the user's own rows.
+ * - `write:shared`: write rows that other users can also read.
+ * - `define`: create tables, columns and indexes.
+ * - `topic`: use standing queries and messages.
  */
 export type Scope = 'read' | 'write' | 'write:shared' | 'define' | 'topic';
 
-/** Rows an hour; null: no limit. A new token has 100,000 and 10,000. */
+/** Limits in rows per hour; null means unlimited. A new token may read 100,000 rows and write 10,000. */
 export interface Budget {
   maxReads?: number | null;
   maxWrites?: number | null;
 }
 
 export interface TokenOptions extends Budget {
-  /** `read` has to be among them. Without this: `read` and `write`. */
+  /** The token's permissions, which must include `read`. The default is `read` and `write`. */
   scope?: readonly Scope[];
-  /** How long it lasts, such as `'30 days'`; without this, 90 days. */
+  /** The token's lifetime as an interval, such as `'30 days'`. The default is 90 days. */
   expires?: string;
-  /** Of names without one. */
+  /** The default namespace for unqualified table names. */
   namespace?: string;
 }
 
@@ -37,24 +42,27 @@ export interface Token {
   name: string;
   scope: Scope[];
   namespaceId: string;
-  /** Rows an hour; null: no limit. */
+  /** The read and write budgets in rows per hour, or null if unlimited. */
   maxReads: number | null;
   maxWrites: number | null;
   createdBy: string;
   createdAt: Date;
-  /** Null: never. */
+  /** The expiry time, or null if the token never expires. */
   expiresAt: Date | null;
   usedAt: Date | null;
-  /** Its changes up to this moment were looked at. */
+  /** The user has reviewed and kept the token's changes up to this time. Null if none were kept yet. */
   keptAt: Date | null;
 }
 
 export interface NewToken extends Pick<Token, 'tokenId' | 'userId' | 'name' | 'scope' | 'expiresAt'> {
-  /** `kalam_…`, for `Authorization: Bearer`. The server keeps only its hash: it cannot be asked for again. */
+  /** The bearer token, `kalam_…`. It cannot be retrieved later, because the server stores only its hash. */
   secret: string;
 }
 
-/** One call of a tool. `reason`, `arguments` and `error` hold an agent's text: never show them as HTML. */
+/**
+ * One logged tool call. `reason`, `arguments` and `error` contain untrusted text from an agent, so never render them as
+ * HTML.
+ */
 export interface Call {
   callId: string;
   calledAt: Date;
@@ -62,7 +70,7 @@ export interface Call {
   tokenName: string;
   tool: string;
   reason: string | null;
-  /** JSON text; that of a long call is cut short, and no JSON then. */
+  /** The tool's arguments as JSON text. Long arguments are truncated, and are then not valid JSON. */
   arguments: string;
   rowsRead: number;
   rowsWritten: number;
@@ -74,107 +82,123 @@ export interface Call {
 export interface Change {
   changeId: string;
   changedAt: Date;
-  /** The user who asked for it; empty once that user is erased. */
+  /** The user who requested the change, or an empty string if that user has been erased. */
   actor: string;
-  /** Null: no agent made it. */
+  /** The token of the agent that made the change, or null if no agent made it. */
   tokenId: string | null;
   tokenName: string | null;
   reason: string | null;
-  /** `namespace.table` */
+  /** The changed tables, each as `namespace.table`. */
   tables: string[];
-  /** Numbers of rows. */
+  /** The numbers of rows that were inserted, updated and deleted. */
   inserted: number;
   updated: number;
   deleted: number;
   isUndo: boolean;
-  /** The change that took it back. */
+  /** The id of the change that undid this one, or null. */
   undoneBy: string | null;
 }
 
-/** By column, as `to_json()` writes them; BIGINT and DECIMAL are text. */
+/** Values by column name, in the format of `to_json()`. BIGINT and DECIMAL values are strings. */
 type Values = Record<string, JsonValue>;
 
 export interface ChangedRow {
-  /** `namespace.table`; null in the outcome of an undo, if the table was dropped. */
+  /** The table as `namespace.table`. It is null in the result of an undo if the table was dropped. */
   tableName: string | null;
-  /** Null for a table without a primary key. */
+  /** The row's primary key columns, or null if the table has no primary key. */
   key: Values | null;
   operation: 'insert' | 'update' | 'delete';
-  /** Null for an insert, and when a policy hides it. */
+  /** The row before the change. Null for an insert, or if a policy hides the row. */
   before: Values | null;
-  /** Null for a delete, and when a policy hides it. */
+  /** The row after the change. Null for a delete, or if a policy hides the row. */
   after: Values | null;
 }
 
 export interface UndoneRow extends Pick<ChangedRow, 'tableName' | 'key'> {
-  /** `restored`: the old values are back. `removed`: it was an insert. `returned`: it was a delete. */
+  /**
+   * `restored` if an update was reverted, `removed` if an inserted row was deleted, `returned` if a deleted row was
+   * inserted again, and `skipped` if the row was left unchanged.
+   */
   outcome: 'restored' | 'removed' | 'returned' | 'skipped';
-  /** Why it was skipped, or what else there is to know. */
+  /** The reason why the row was skipped, or another note about its outcome. */
   detail: string | null;
 }
 
 export interface Undone {
-  /** An undo is a change, and can be undone; absent: no row changed. */
+  /** The id of the undo's own commit, which can be undone in turn. Absent if no row changed. */
   changeId?: string;
   rows: UndoneRow[];
 }
 
 export interface ListOptions extends RequestOptions {
-  /** Of one token, by its name or id. */
+  /** Returns only the entries of the token with this name or id. */
   token?: string;
-  /** Only those before this `changeId` or `callId`: the next page. */
+  /** Returns only the entries before this `changeId` or `callId`. Use it to fetch the next page. */
   before?: string;
-  /** 100 */
+  /** The maximum number of entries. The default is 100. */
   limit?: number;
 }
 
 export interface ChangesOptions extends ListOptions {
-  /** Leaves out the changes that the user made in person, undos excepted. */
+  /** Omits the changes that were not made by an agent, except for undos. */
   byAgents?: boolean;
 }
 
-/** A `token` is a name or an id. Calls are rejected with a `KalamError`. */
+/** A `token` argument is a token's name or id. Every method that fails rejects with a `KalamError`. */
 export interface Agents {
-  /** By name. */
+  /** Lists the user's tokens, sorted by name. */
   tokens(options?: RequestOptions): Promise<Token[]>;
   createToken(name: string, options?: TokenOptions): Promise<NewToken>;
   setBudget(token: string, budget: Budget): Promise<void>;
-  /** The token opens nothing from now on. Its calls and changes stay. */
+  /** Revokes a token immediately. Its logged calls and changes are retained. */
   dropToken(token: string): Promise<void>;
 
-  /** The newest first. */
+  /** Lists logged tool calls, newest first. */
   calls(options?: ListOptions): Promise<Call[]>;
-  /** The newest first. */
+  /** Lists the commits that have history, newest first. */
   changes(options?: ChangesOptions): Promise<Change[]>;
-  /** The rows of a change, before and after. */
+  /** Returns the rows of a change, with their values before and after it. */
   rowsOf(changeId: string, options?: RequestOptions): Promise<ChangedRow[]>;
 
-  /** Takes a change back in one transaction. Rows that were changed since are left alone, and listed as `skipped`. */
+  /**
+   * Undoes a change in one transaction. Rows that were changed again later are left unchanged and reported as
+   * `skipped`.
+   */
   undo(changeId: string, options?: RequestOptions): Promise<Undone>;
   /**
-   * The same for all that a token did since a moment: a Date, or a text such as `'10 minutes ago'`. Without `since`:
-   * since its changes were last kept. A change of which no row went back goes on waiting.
+   * Undoes all changes that a token made after `since`, which is a `Date` or a string such as `'10 minutes ago'`. The
+   * default is the time up to which the token's changes were last kept. A change remains pending if none of its rows
+   * could be reverted.
    */
   undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
   /**
-   * The changes that an entry of `pending()` counts wait no longer; later ones do. With a token in its place: all so
-   * far, seen or not. They can still be undone.
+   * Marks changes as reviewed, so that they are no longer pending. They can still be undone. Pass an entry of
+   * `pending()` to keep exactly the changes that it counts, or a token to keep all of its changes so far.
    */
   keep(seen: Pick<Pending, 'tokenId' | 'until'> | string): Promise<void>;
-  /** Changes that were neither kept nor undone: an entry for each token that has some, by name. */
+  /**
+   * Summarizes the changes that were neither kept nor undone. Returns one entry for each token that has such changes,
+   * sorted by token name.
+   */
   pending(options?: RequestOptions): Promise<Pending[]>;
-  /** The same as a store. It asks while it has listeners, and at once after each act of this object. */
+  /**
+   * Returns the result of `pending()` as a store. The store polls while it has listeners, and refreshes immediately
+   * after this object undoes changes or alters a token.
+   */
   watchPending(options?: PendingOptions): PendingWatch;
 }
 
 export interface AgentsOptions {
-  /** For administrators: the agents of this user. Else one's own. */
+  /** The user whose agents an administrator wants to manage. The default is the client's own user. */
   user?: string;
 }
 
 const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
 
-/** BIGINT columns are text if they are ids, and else counts. */
+/**
+ * Converts a cell of a system relation to its JavaScript value. BIGINT ids stay strings, and BIGINT counts become
+ * numbers.
+ */
 function cellOf({ name, data_type: type }: Column, value: unknown): unknown {
   const cell = plainValue(value as never, type);
   return cell === null ? null
@@ -190,7 +214,7 @@ function rowsIn<T>({ results: [result] }: SqlResponse): T[] {
   return rows.map((row) => Object.fromEntries(schema.map((column, i) => [names[i], cellOf(column, row[i])])) as T);
 }
 
-/** `(SCOPE = 'read', MAX_READS = 5)`; empty without options. */
+/** Formats token options as SQL, such as `(SCOPE = 'read', MAX_READS = 5)`. Returns an empty string if none is set. */
 function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOptions): string {
   const all = { SCOPE: scope?.join(', '), EXPIRES: expires, NAMESPACE: namespace, MAX_READS: maxReads,
     MAX_WRITES: maxWrites };
@@ -200,6 +224,8 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
 }
 
 /**
+ * Returns the methods that manage the agents of the client's user.
+ *
  *     const agents = createAgents(client);
  *     const { secret } = await agents.createToken('assistant', { scope: ['read', 'write'], expires: '30 days' });
  *     …
@@ -213,7 +239,10 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} (${sql})`, params, reason: options?.reason },
     options);
   const read = async <T>(...call: Parameters<typeof ask>) => rowsIn<T>(await ask(...call));
-  /** Also after a failure: a request without an answer may have been carried out. */
+  /**
+   * Refreshes the stores of pending changes when a request settles. This includes failures, because a request without a
+   * response may still have been executed.
+   */
   const act = <T>(answer: Promise<T>) => answer.finally(() => afterAct.forEach((refresh) => refresh()));
   const alter = async (sql: string) => void (await act(run({ sql })));
   const undo = async (...call: Parameters<typeof ask>): Promise<Undone> => {
@@ -229,12 +258,18 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     return read<T>(sql, params, options);
   }
 
-  /** For each token, the moment after which its changes wait. As text, since a Date would lose the microseconds. */
+  /**
+   * Returns, for each token, the time after which its changes are pending. The time is a string, because a `Date` would
+   * lose the microseconds.
+   */
   const keptUntil = (options?: RequestOptions) => read<{ tokenId: string; name: string; since: string }>(
     `SELECT token_id, name, CAST(coalesce(kept_at, TIMESTAMP '1970-01-01') AS TEXT) AS since
       FROM system.tokens WHERE user_id = current_user()`, [], options);
 
-  /** Two statements in place of a join, which would take the analytical executor for each poll of each user. */
+  /**
+   * Summarizes the pending changes with two statements. A join would run in the analytical executor on every poll of
+   * every user.
+   */
   async function pending(options?: RequestOptions): Promise<Pending[]> {
     const all = await keptUntil(options);
     const waits = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');

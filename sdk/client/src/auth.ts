@@ -1,4 +1,4 @@
-// Who we are: credentials, and the tokens that they are exchanged for.
+// Credentials, and the access tokens that they are exchanged for.
 import { KalamError } from './errors.js';
 import { pause, post } from './http.js';
 import type { LoginResponse } from './messages.js';
@@ -8,7 +8,7 @@ export interface JwtAuthCredentials {
   type: 'jwt';
   token: string;
 }
-/** Exchanged for a token at `/v1/api/auth/login`. */
+/** A user name and password, which the client exchanges for a token at `/v1/api/auth/login`. */
 export interface BasicAuthCredentials {
   type: 'basic';
   user: string;
@@ -16,24 +16,25 @@ export interface BasicAuthCredentials {
 }
 export type AuthCredentials = JwtAuthCredentials | BasicAuthCredentials;
 
-/** Asked before every connection, and when a token has ended. */
+/** Supplies credentials. The client calls it before every connection, and when its token has expired. */
 export type AuthProvider = () => AuthCredentials | Promise<AuthCredentials>;
 
 export interface AuthProviderRetryOptions {
-  /** 3 */
+  /** The maximum number of calls to the provider. The default is 3. */
   maxAttempts?: number;
-  /** 250 */
+  /** The delay before the second call in milliseconds, which doubles with each attempt. The default is 250. */
   initialBackoffMs?: number;
-  /** 2000 */
+  /** The maximum delay between calls in milliseconds. The default is 2000. */
   maxBackoffMs?: number;
 }
 
+/** Creates credentials for the `auth` option, or for an `authProvider` to return. */
 export const Auth = {
   basic: (user: string, password: string): BasicAuthCredentials => ({ type: 'basic', user, password }),
   jwt: (token: string): JwtAuthCredentials => ({ type: 'jwt', token }),
 };
 
-/** Whether a provider that failed with this error may succeed when asked again. */
+/** Returns true if a provider that threw this error may succeed when it is called again. */
 export function isLikelyTransientAuthProviderError(error: unknown): boolean {
   if (error instanceof KalamError) {
     return error.retryable;
@@ -42,7 +43,10 @@ export function isLikelyTransientAuthProviderError(error: unknown): boolean {
   return /time.?out|network|socket|connection|unreachable|fetch|\b(429|50[234])\b/i.test(`${name} ${message ?? error}`);
 }
 
-/** Asks the provider, several times when it fails for a reason that looks temporary. */
+/**
+ * Calls the provider, and retries with exponential backoff after errors that look transient. Rejects with the last
+ * error.
+ */
 export async function resolveAuthProviderWithRetry(
   provider: AuthProvider,
   { maxAttempts = 3, initialBackoffMs = 250, maxBackoffMs = 2000 }: AuthProviderRetryOptions = {},
@@ -59,7 +63,10 @@ export async function resolveAuthProviderWithRetry(
   }
 }
 
-/** What a token says of itself: whose it is, and when it ends, in seconds since 1970. */
+/**
+ * Decodes a JWT's claims without verifying them: the user (`sub`) and the expiry in seconds since 1970 (`exp`). Returns
+ * an empty object if the token is malformed.
+ */
 export function claims(token: string): { sub?: string; exp?: number } {
   try {
     const bytes = atob(token.split('.')[1]!.replace(/-/g, '+').replace(/_/g, '/'));
@@ -69,45 +76,52 @@ export function claims(token: string): { sub?: string; exp?: number } {
   }
 }
 
-/** The milliseconds that a token still has; for ever, when it does not say. */
+/** Returns the milliseconds until a token expires, or Infinity if it has no expiry. */
 export const timeLeft = (token: string): number => (claims(token).exp ?? Infinity) * 1000 - Date.now();
 
 const MINUTE = 60_000;
 
 export interface Tokens {
-  /** Another number after each forget(). */
+  /** A counter that every forget() increments. Callers compare it to detect that the user may have changed. */
   readonly session: number;
-  /** Of the credentials that came last. */
+  /** The type of the most recent credentials, or null if none were requested yet. */
   readonly type: AuthCredentials['type'] | null;
-  /** The user of the token in use. */
+  /** The user id in the current token. */
   readonly me: string | undefined;
-  /** Lets the next call ask the provider again: somebody else may be there now. */
+  /** Makes the next request call the provider again, because a different user may have logged in. */
   forget(): void;
-  /** Forgets them, and ends their session on the server: the cookies of a login go too. */
+  /** Discards the tokens and ends their session on the server, which also deletes the login cookies. */
   logout(): Promise<void>;
-  /** Whose credentials they are, as far as they say; asks no server. */
+  /** Returns the user that the credentials name, without a request to the server. */
   user(): Promise<string>;
-  /** The token in use, or a new one when there is none or it is about to end. */
+  /** Returns the current token, or obtains a new one if there is none or it is about to expire. */
   current(): Promise<string>;
-  /** A new one. `refused`: the one that the server did not accept. */
+  /**
+   * Calls the provider and returns a token for its credentials. `rejected` is a token that the server did not accept,
+   * and must not be reused.
+   */
   fresh(refused?: string): Promise<string>;
   login(): Promise<LoginResponse>;
-  /** Exchanges a refresh token for new tokens, which are used from now on. */
+  /** Exchanges a refresh token for new tokens, which later requests use. */
   refresh(token: string): Promise<LoginResponse>;
 }
 
-/** An AuthProvider that is told which token the server has refused last. */
+/** An AuthProvider that also receives the token that the server rejected most recently. */
 export type Credentials = (refused?: string) => ReturnType<AuthProvider>;
 
 export function createTokens(servers: Servers, provider: Credentials, retry?: AuthProviderRetryOptions): Tokens {
   let type: Tokens['type'] = null;
   let token = '';
   let lastRefused: string | undefined;
-  let owner = ''; // the credentials that `token` is for
-  /** Until forget(): then somebody else may be there, and what was asked for before is not kept. */
+  let owner = ''; // the credentials that `token` was obtained with, as JSON
+  /**
+   * State that forget() replaces. The user may have changed by then, so a token that was requested earlier is not
+   * stored.
+   */
   let session: { id: number; isKnown?: boolean; asked?: Promise<string> } = { id: 0 };
 
-  // One that ended long ago may be good all the same, when our clock is wrong: the server says.
+  // A token that appears to have expired long ago may still be valid if the local clock is wrong, so the server
+  // decides.
   const isGood = () => token !== '' && Math.abs(timeLeft(token)) > MINUTE;
 
   function keep(next: string, by = owner): void {
@@ -131,8 +145,8 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   const logIn = ({ user, password }: BasicAuthCredentials) =>
     post<LoginResponse>(servers, '/v1/api/auth/login', { user, password }, { repeatable: servers.others > 0 });
 
-  // The provider is always asked. A login that is still good is not repeated: passwords are slow to check, and a server
-  // that has just started has many clients.
+  // Calls the provider and returns a token. A valid token for the same password is reused, because password checks are
+  // slow and all clients reconnect at once after a server restart.
   async function ask(): Promise<string> {
     const mine = session;
     const found = await credentials();
@@ -149,7 +163,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   function fresh(refused?: string): Promise<string> {
     lastRefused = refused ?? lastRefused;
     if (token === refused) {
-      token = ''; // also for who is asking already
+      token = ''; // also prevents a request that is already in progress from reusing it
     }
     const mine = session;
     return mine.asked ??= ask().finally(() => (mine.asked = undefined));

@@ -1,4 +1,4 @@
-// `live` and `liveEvents`: subscriptions that call back, with rows of cells.
+// `live` and `liveEvents`: subscriptions that invoke a callback. Their rows consist of `KalamCellValue` cells.
 import type { Unsubscribe } from './client.js';
 import { KalamError } from './errors.js';
 import type {
@@ -13,11 +13,11 @@ import { SeqId } from './values/seq.js';
 
 export interface LiveCalls {
   /**
-   * Calls back with all rows, now and after every change. Like every subscription it resolves when the server has
-   * acknowledged, to the function that ends it.
+   * Calls `callback` with all rows of the query, initially and after every change. When the server has acknowledged the
+   * subscription, resolves to a function that ends it. Rejects with a `KalamError` if the server rejects the query.
    */
   live<T = RowData>(sql: string, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
-  /** Calls back with each message. */
+  /** Calls `callback` with each message of the subscription. Resolves and rejects like `live`. */
   liveEvents(
     sql: string, callback: (event: SubscriptionEvent) => void, options?: LiveEventsOptions): Promise<Unsubscribe>;
   getSubscriptions(): SubscriptionInfo[];
@@ -40,7 +40,10 @@ function toQuery(sql: string, options: LiveEventsOptions): LiveQuery {
 const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionErrorEvent =>
   ({ type: 'error', subscription_id: id, code, message });
 
-/** What rows have in common of which only the last one is kept; by itself no row has that with another. */
+/**
+ * Returns a function that computes the key by which rows are deduplicated; the last row with a key wins. Without a key
+ * option, every row is distinct.
+ */
 function keyOf<T>({ getKey, keyColumns, keyColumn }: LiveOptions<T>): (cells: RowData, row: T) => unknown {
   const key = getKey ?? keyColumns ?? keyColumn;
   return typeof key === 'function' ? (cells, row) => key(row) ?? cells
@@ -51,7 +54,10 @@ function keyOf<T>({ getKey, keyColumns, keyColumn }: LiveOptions<T>): (cells: Ro
 export function createLiveCalls(source: LiveSource): LiveCalls {
   const open = new Map<string, { sql: string; createdAt: Date; subscription: LiveSubscription; stop: Unsubscribe }>();
 
-  /** `listener` says whether the application now has everything up to this event. */
+  /**
+   * Starts a subscription. `listener` returns true if the application has now received everything up to this event,
+   * which allows a checkpoint.
+   */
   async function start(
     sql: string, options: LiveEventsOptions, listener: (event: LiveEvent, toCells: ToCells, id: string) => boolean,
   ): Promise<Unsubscribe> {
@@ -64,7 +70,7 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
       } else if (event.type === 'error') {
         void stop();
         if (!subscription.schema || event.error.code === 'DISCONNECTED') {
-          return; // refused: the call is rejected; or ended by the application itself
+          return; // No error event: either the call itself rejects, or the application has disconnected.
         }
       }
       const isTold = listener(event, toCells, id);

@@ -1,4 +1,4 @@
-// `createClient`: all calls, over one core.
+// `createClient`: combines all groups of methods into one client, on top of a shared core.
 import { createAccount, withoutAccount, type Account, type AccountCalls, type AccountOptions } from './account.js';
 import { createLiveCalls, type LiveCalls } from './callbacks.js';
 import { createOlderLiveCalls, type OlderLiveCalls } from './compat/subscribe.js';
@@ -13,16 +13,18 @@ import { createWatches, type WatchCalls } from './watch.js';
 
 export interface ClientOptions extends SessionOptions, AccountOptions, PlainOptions {}
 
+/** Ends a subscription. */
 export type Unsubscribe = () => Promise<void>;
 
-/** `S`: the `Schema` that `kalam types` writes. */
+/** A KalamDB client. `S` is the `Schema` type that `kalam types` generates. */
 export interface Client<S extends Tables<S> = AnyTables>
   extends QueryCalls<S>, FileCalls, LiveCalls, Iterators, OlderLiveCalls, SessionCalls, AccountCalls, WatchCalls<S> {
   readonly [core]: Core;
 }
 
+/** Creates a client, which sends nothing until its first call. Throws a `TypeError` if `url` is missing or invalid. */
 export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptions): Client<S> {
-  const options = { ...given }; // some calls change them
+  const options = { ...given }; // a copy, because setters such as `setLogLevel` modify it
   const server = createCore(options, (refused) => account!.credentials(refused));
   const account: Account | undefined =
     options.auth || options.authProvider ? undefined : createAccount(server, options);

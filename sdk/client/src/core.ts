@@ -1,4 +1,4 @@
-// One database, as one user: what all calls of a client have in common, and other packages build on.
+// The core of a client: access to one database as one user. All client methods and the other packages build on it.
 import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens }
   from './auth.js';
 import type { KalamError } from './errors.js';
@@ -10,7 +10,8 @@ import type { SocketOptions } from './socket.js';
 import { createConnection, type Connection } from './subscriptions.js';
 
 /**
- * `client[core]`: what other packages build on, and applications do not need.
+ * The key of a client's low-level interface, `client[core]`. It is meant for other packages, and applications do not
+ * need it.
  *
  *     const { live, request } = client[core];
  *     const subscription = live.subscribe({ sql }, (event) => …);
@@ -19,52 +20,69 @@ import { createConnection, type Connection } from './subscriptions.js';
 export const core: unique symbol = Symbol.for('@kalamdb/client/core') as never;
 
 export interface CoreOptions extends SocketOptions {
-  /** `http://…` or `https://…`. Several lead to the same database: when one fails, the client goes on by the next. */
+  /**
+   * The server's `http://` or `https://` URL, or several URLs of the same database. If one fails, the client fails over
+   * to the next.
+   */
   url: string | readonly string[];
-  /** Says who we are; asked before every connection, and when a token has ended. Without this and `auth`: `login()`. */
+  /**
+   * Supplies credentials before every connection, and when a token has expired. If neither this nor `auth` is set,
+   * users log in with `login()`.
+   */
   authProvider?: AuthProvider;
   auth?: AuthCredentials;
-  /** How often `authProvider` is asked when it fails for a reason that looks temporary: 3. */
+  /** The maximum number of calls to `authProvider` after errors that look transient. The default is 3. */
   authProviderMaxAttempts?: number;
-  /** 250 */
+  /**
+   * The delay in milliseconds before `authProvider` is first retried. It doubles with each attempt. The default is 250.
+   */
   authProviderInitialBackoffMs?: number;
-  /** 2000 */
+  /** The maximum delay between calls to `authProvider` in milliseconds. The default is 2000. */
   authProviderMaxBackoffMs?: number;
   /**
-   * Gives each INSERT, UPDATE and DELETE an idempotency key, so that it is sent again when its answer does not come.
-   * True with several addresses.
+   * Adds an idempotency key to each INSERT, UPDATE and DELETE, so that it can be sent again if no response arrives. The
+   * default is true if there are several URLs.
    */
   repeatWrites?: boolean;
-  /** Of names without one. */
+  /** The default namespace for unqualified table names. */
   namespace?: string;
-  /** `createQueue()` of `@kalamdb/client/offline`: writes wait for the connection. */
+  /**
+   * An offline queue from `createQueue()` in `@kalamdb/client/offline`. It stores writes until the server is reachable.
+   */
   queue?: WriteQueue;
 }
 
 export interface Core {
   readonly servers: Servers;
-  /** Of names without one. */
+  /** The default namespace for unqualified table names. */
   readonly namespace?: string;
   readonly live: Connection;
   readonly tokens: Tokens;
-  /** A POST as this user; a path, and JSON or a form. */
+  /**
+   * Sends an authenticated POST request with a JSON or form body, and resolves to the parsed response. Rejects with a
+   * `KalamError`.
+   */
   request<T>(path: string, body: unknown, options?: PostOptions): Promise<T>;
   run(statements: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
-  /** With a queue. */
+  /** The offline queue and row cache, if the client has a queue. */
   readonly device?: AttachedQueue;
-  /** Ends all live queries and the connection. Whatever is called next asks `authProvider`, and connects again. */
+  /** Ends all live queries and closes the connection. The next call invokes `authProvider` and connects again. */
   disconnect(): void;
-  /** The same for good: whoever comes next at this browser finds neither tokens, nor rows, nor writes. */
+  /**
+   * Disconnects and ends the session. Also deletes the tokens, cached rows and queued writes, so that the next user of
+   * the browser cannot see them.
+   */
   logout(): Promise<void>;
 }
 
-/** One statement that changes nothing. */
+/** Matches a single read-only statement. */
 const READS = /^\s*(select|show|describe|values)\b[^;]*;?\s*$/i;
-/** One statement that changes rows. */
+/** The maximum number of statements that are remembered as not accepting an idempotency key. */
 const KEYLESS_MAX = 100;
+// Matches a single statement that changes rows.
 const WRITES = /^\s*(insert|update|delete)\b[^;]*;?\s*$/i;
 
-/** `account`: says who we are when the options do not. */
+/** Creates the core. `account` supplies the credentials if the options have neither `auth` nor `authProvider`. */
 export function createCore(options: CoreOptions, account?: Credentials): Core {
   const { auth, authProvider = auth && (() => auth), namespace } = options;
   const provider = authProvider ? () => authProvider() : account;
@@ -85,13 +103,13 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.fresh(token) : token;
       if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) {
-        throw error; // it is never repeated as a user who has logged in since
+        throw error; // never retry a request as a different user who has logged in since
       }
       return post<T>(servers, path, body, { ...more, token: next });
     }
   }
 
-  /** Texts of writes that can have no key: those to STREAM tables. */
+  /** The SQL of writes that do not accept an idempotency key, because their target is a STREAM table. */
   const keyless = new Set<string | undefined>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
@@ -105,11 +123,13 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       const error = cause as KalamError;
       if (isKeyless(error)) {
         if (keyless.size >= KEYLESS_MAX) {
-          keyless.clear(); // each is found out again by one refusal
+          keyless.clear(); // relearning an entry costs only one rejected request
         }
         keyless.add(statements.sql);
       } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
-        throw error; // else the key was in the way: the answer is too long to be kept, or a system table is read
+        // Only an error that the client's own key caused is retried without the key. This happens if the response is
+        // too large to store, or if the statement reads a system table.
+        throw error;
       }
       return send();
     }

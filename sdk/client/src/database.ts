@@ -1,4 +1,5 @@
-// The IndexedDB of this device: `writes` that wait, by their order, and `rows` that watches showed last.
+// The device's IndexedDB database. The store `writes` holds queued writes in order, and the store `rows` caches the
+// last rows of watches.
 import type { Tokens } from './auth.js';
 import type { Kept } from './store.js';
 
@@ -8,28 +9,30 @@ export const settled = <T>(request: IDBRequest<T>): Promise<T> => new Promise((d
 });
 
 export interface Database {
-  /** Resolves when all that `work` has asked for is stored. */
+  /**
+   * Runs `work` in a transaction on one object store, and resolves to its result when the transaction has committed.
+   */
   change<T>(
     store: 'writes' | 'rows', work: (all: IDBObjectStore) => Promise<T>, durability?: IDBTransactionDurability,
   ): Promise<T>;
-  /** Something that is no row, such as who was here last. */
+  /** Reads a metadata entry: `user` is the last user on this device, and `streams` lists the known STREAM tables. */
   read(note: 'user' | 'streams'): Promise<unknown>;
   write(note: 'user' | 'streams', value: unknown): Promise<void>;
 }
 
 export function createDatabase(name: string): Database {
-  // Browsers cut databases that are open for long, as they do connections: each use opens it.
+  // The database is opened for each use, because browsers may close a connection that stays open for long.
   const change: Database['change'] = async (store, work, durability = 'relaxed') => {
     const opening = indexedDB.open(name, 2);
     opening.onupgradeneeded = ({ oldVersion }) => {
       if (oldVersion < 1) {
         opening.result.createObjectStore('writes', { autoIncrement: true });
       }
-      opening.result.createObjectStore('rows'); // by RowsKey; notes by their names
+      opening.result.createObjectStore('rows'); // cached rows are keyed by RowsKey, and metadata by its name
     };
     const database = await settled(opening);
     const transaction = database.transaction(store, 'readwrite', { durability });
-    database.close(); // when the transaction has ended
+    database.close(); // takes effect when the transaction has ended
     const committed = new Promise<void>((done, fail) => {
       transaction.oncomplete = () => done();
       transaction.onabort = () => fail(transaction.error);
@@ -44,10 +47,13 @@ export function createDatabase(name: string): Database {
   };
 }
 
-/** The user, the query, when its rows were up to date, and their length: what goes first is found without the rows. */
+/**
+ * The key of a cached result: the user, the query, the time at which the rows were current, and their length. Eviction
+ * can therefore work from the keys alone.
+ */
 type RowsKey = [string, string, number, number];
 
-/** In letters of JSON, of all users. */
+/** The size limit of the row cache for all users together, in characters of JSON. */
 const MOST = 20 << 20;
 const OLDEST_MS = 30 * 86_400_000;
 
@@ -76,7 +82,7 @@ export function createKeptRows(
       await change('rows', async (all) => {
         const keys = (await keysOf(all)).sort((a, b) => b[2] - a[2]);
         if (session !== tokens.session) {
-          return; // somebody has logged out
+          return; // the user has logged out in the meantime
         }
         let length = text.length;
         for (const key of keys) {

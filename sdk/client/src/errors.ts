@@ -1,24 +1,30 @@
-/** What the server, or the way to it, has refused. `message` is a sentence for people. */
+/**
+ * An error from the server, the network or the client. Programs should test `code` or `sqlstate`; `message` is for
+ * people.
+ */
 export class KalamError extends Error {
-  /** `AbortError` when a signal has ended the call: other libraries look for that name. */
+  /** `AbortError` if a signal aborted the call, because other libraries test for that name. Otherwise `KalamError`. */
   declare readonly name: string;
-  /** PostgreSQL's five characters. */
+  /** PostgreSQL's five-character SQLSTATE, such as `42P01`. */
   declare readonly sqlstate?: string;
-  /** The HTTP status; 0 when there was none. */
+  /** The HTTP status, or 0 if there was no HTTP response. */
   readonly status: number = 0;
-  /** Where in the statement, in bytes from 1 on. */
+  /** The position of the error in the statement, in bytes starting at 1. */
   declare readonly position?: number;
-  /** What may help. */
+  /** Advice on how to fix the error. */
   declare readonly hint?: string;
-  /** The same request may succeed later. */
+  /** True if the same request may succeed later. */
   readonly retryable: boolean = false;
-  /** Not before so many milliseconds, when the server has said so. */
+  /** The time to wait before a retry in milliseconds, if the server specified one. */
   declare readonly retryAfterMs?: number;
-  /** Names the request in the server's log. */
+  /** The id of the request in the server's log. */
   declare readonly requestId?: string;
 
   constructor(
-    /** One of the server's codes, such as `NOT_FOUND`; `NETWORK` when no answer came, `ABORTED` by a signal. */
+    /**
+     * A server error code such as `NOT_FOUND`, or a client code such as `NETWORK` (no response arrived) or `ABORTED` (a
+     * signal aborted the call).
+     */
     readonly code: string,
     message: string,
     { cause, ...more }: Partial<Omit<KalamError, 'name' | 'code' | 'message'>> = {},
@@ -36,7 +42,10 @@ export class KalamError extends Error {
 /** Wraps an exception that was thrown while the client processed a message from the server. */
 export const unreadable = (cause: unknown) => new KalamError('UNREADABLE', String(cause), { cause });
 
-/** Calls what belongs to the application. An error there is reported as an uncaught one, and stops nothing here. */
+/**
+ * Invokes an application callback. If it throws, the exception is reported as uncaught and does not interrupt the
+ * client.
+ */
 export function tell<A extends unknown[]>(callback: ((...args: A) => void) | undefined, ...args: A): void {
   try {
     callback?.(...args);

@@ -1,4 +1,4 @@
-// What the callbacks of `live`, `liveEvents` and their older names are given, and what these calls can be told.
+// The options and callback arguments of `live`, `liveEvents` and their legacy aliases.
 import type { BatchControl, Column } from './messages.js';
 import type { RowData } from './values/cell.js';
 import type { SeqId } from './values/seq.js';
@@ -6,7 +6,7 @@ import type { SeqId } from './values/seq.js';
 interface Event<Type extends string> {
   type: Type;
   subscription_id: string;
-  // Of the other messages, so that a program may read them before it has looked at `type`.
+  // The fields of all message types are optional here, so that a program can read them without checking `type` first.
   schema?: Column[];
   resync?: boolean;
   batch_control?: BatchControl;
@@ -19,72 +19,75 @@ interface Event<Type extends string> {
 
 export type ChangeTypeRaw = 'insert' | 'update' | 'delete';
 
-/** The subscription has ended. */
+/** The last event of a subscription that ended with an error. */
 export interface SubscriptionErrorEvent extends Event<'error'> {
   code: string;
   message: string;
 }
 
-/** A message of a subscription, with rows of cells. */
+/** A message of a subscription. Its rows consist of `KalamCellValue` cells. */
 export type SubscriptionEvent =
   | (Event<'subscription_ack'> & { total_rows: number; schema: Column[]; batch_control: BatchControl })
   | (Event<'initial_data_batch'> & { rows: RowData[]; batch_control: BatchControl })
   | (Event<'change'> & { change_type: ChangeTypeRaw })
   | SubscriptionErrorEvent;
 
-/** How far a subscription has come: `from` goes on there. */
+/** The position that a subscription has reached. Pass `lastSeqId` as the option `from` to resume there. */
 export interface LiveCheckpoint {
   subscriptionId: string;
   lastSeqId: SeqId;
-  /** The same by its newer name. */
+  /** The newer name of `lastSeqId`. */
   lastVersionId: SeqId;
 }
 
-/** Options of every subscription. */
+/** Options that every subscription accepts. */
 export interface LiveEventsOptions {
-  /** Values for $1, $2 and so on. */
+  /** Values for the parameters $1, $2 and so on. */
   params?: readonly unknown[];
-  /** Only the newest rows, so many; 0: changes alone. */
+  /** Limits the initial result to this many of the newest rows. With 0, only changes are sent. */
   lastRows?: number;
-  /** Rows in a message, at most. */
+  /** The maximum number of rows in one message. */
   batchSize?: number;
-  /** Only what has changed since. */
+  /** Resumes after this `_seq`, so that only later changes are sent. */
   from?: SeqId | bigint | number | string;
-  /** Ends the subscription. */
+  /** Ends the subscription when aborted. */
   signal?: AbortSignal;
-  /** The subscription has ended. Whoever refuses it at the start rejects the call instead. */
+  /** Called if the subscription ends with an error. An error before the acknowledgement rejects the call instead. */
   onError?: (event: SubscriptionErrorEvent) => void;
   onCheckpoint?: (checkpoint: LiveCheckpoint) => void;
-  /** No effect: the server sends every batch by itself. */
+  /** Has no effect, because the server sends all batches automatically. */
   autoFetchBatches?: boolean;
 
-  /** `lastRows` */
+  /** The legacy name of `lastRows`. */
   last_rows?: number;
-  /** `batchSize` */
+  /** The legacy name of `batchSize`. */
   batch_size?: number;
-  /** The options above, where they stood before. */
+  /** The legacy location of `last_rows`, `batch_size` and `from`. */
   subscriptionOptions?: Pick<LiveEventsOptions, 'last_rows' | 'batch_size' | 'from'>;
 }
 
 export type LiveGetKey<T> = string | string[] | ((row: T) => string | null | undefined);
 
 export interface LiveOptions<T = RowData> extends LiveEventsOptions {
-  /** Makes of each row what the callback gets, once for each version of it. */
+  /** Converts each row before it is passed to the callback. Called once for each version of a row. */
   mapRow?: (row: RowData) => T;
-  /** At most so many rows: the first by ORDER BY, without it the newest. */
+  /** The maximum number of rows: the first ones by ORDER BY, or the newest ones if the query has no order. */
   limit?: number;
-  /** Of rows with the same key only the last one is kept: columns, or a function. */
+  /**
+   * The columns or the function that give a row's key. If several rows have the same key, only the last one is
+   * returned.
+   */
   getKey?: LiveGetKey<T>;
 
-  /** `getKey` */
+  /** An alias of `getKey`. */
   keyColumns?: string[];
-  /** `getKey` */
+  /** An alias of `getKey`. */
   keyColumn?: string | string[];
 }
 
 export interface SubscriptionInfo {
   id: string;
-  /** The text of the query. */
+  /** The SQL of the query, despite the field's name. */
   tableName: string;
   createdAt: Date;
   lastSeqId?: SeqId;

@@ -1,10 +1,10 @@
-// Statements with files.
+// `queryWithFiles`: statements that upload files.
 import type { Core } from './core.js';
 import { encode, toParams, type RequestOptions } from './http.js';
 import type { Answer } from './queries.js';
 
 export interface UploadProgress {
-  /** Of the file that is on its way, from 0 on. */
+  /** The zero-based index of the file that is being uploaded. */
   file_index: number;
   total_files: number;
   file_name: string;
@@ -17,7 +17,7 @@ function progressOf(files: [string, Blob][], sent: number): UploadProgress {
   let total = 0;
   const ends = files.map(([, file]) => (total += file.size));
   const index = ends.filter((end) => end <= sent && end < total).length;
-  const arrived = Math.min(sent, total); // the form around them counts as sent too
+  const arrived = Math.min(sent, total); // `sent` also counts the bytes of the form encoding
   return {
     file_index: index,
     total_files: files.length,
@@ -28,7 +28,8 @@ function progressOf(files: [string, Blob][], sent: number): UploadProgress {
   };
 }
 
-// fetch() does not tell how much it has sent.
+// Returns a replacement for fetch() that reports upload progress. It uses XMLHttpRequest, because fetch() cannot do
+// this.
 function fetchTelling(onSent: (bytes: number) => void): typeof fetch {
   return (url, init = {}) => new Promise((done, fail) => {
     init.signal?.throwIfAborted();
@@ -48,11 +49,12 @@ function fetchTelling(onSent: (bytes: number) => void): typeof fetch {
 
 export interface FileCalls {
   /**
-   * Runs one INSERT or UPDATE that has files among its values, by name:
+   * Runs one INSERT or UPDATE that uploads files. `FILE('name')` in the statement refers to an entry of `files`:
    *
    *     await client.queryWithFiles(`INSERT INTO app.docs (id, scan) VALUES ($1, FILE('scan'))`, { scan: file }, [1]);
    *
-   * What Node's `readFile` gives is a file too. Browsers tell how far it is.
+   * A file is a `Blob` or a `Uint8Array`, such as the result of Node's `readFile`. `onProgress` is called only in
+   * browsers. Rejects with a `KalamError`.
    */
   queryWithFiles(
     sql: string, files: Record<string, Blob | Uint8Array>, params?: readonly unknown[],
@@ -68,7 +70,7 @@ export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({
       form.set('namespace_id', namespace);
     }
     const entries = Object.entries(files).map(([name, given]): [string, Blob] => {
-      const file = new Blob([given as Blob], given as Blob); // of its type
+      const file = new Blob([given as Blob], given as Blob); // the second argument copies the MIME type
       form.set(`file:${name}`, file, (given as File).name ?? name);
       return [name, file];
     });

@@ -1,49 +1,52 @@
-// A request and its answer.
+// HTTP requests: JSON encoding, retries, failover between servers, and conversion of errors.
 import { KalamError } from './errors.js';
 import { parseJson } from './json.js';
 import type { ErrorResponse, SqlFailure, SqlRequest, SqlStatement } from './messages.js';
 import type { Servers } from './servers.js';
 import type { RowWrite } from './writes.js';
 
-/** Options of every call that asks the server something. */
+/** Options of every method that sends a request to the server. */
 export interface RequestOptions {
-  /** Ends the request; the server stops working on it. */
+  /** Aborts the request, which also cancels it on the server. The call rejects with the code `ABORTED`. */
   signal?: AbortSignal;
-  /** Names a write: sent again with the same key, it is not done twice. */
+  /** A unique key for a write. If the write is sent again with the same key, the server applies it only once. */
   idempotencyKey?: string;
-  /** In a cluster: a read may lack what was written in so many milliseconds before, and need not ask the leader. */
+  /**
+   * In a cluster, allows a read to miss the writes of the last so many milliseconds, so that the server need not
+   * contact the leader.
+   */
   maxStalenessMs?: number;
-  /** Why it writes, in at most 500 bytes. `system.changes` shows it, of commits that keep history. */
+  /** The reason for a write, in at most 500 bytes. `system.changes` shows it for commits that have history. */
   reason?: string;
-  /** The single row that the statement writes: with a queue, watches show it meanwhile. @internal */
+  /** The single row that the statement writes. With an offline queue, watches show it optimistically. @internal */
   row?: RowWrite;
 }
 
-/** For `idempotencyKey`. crypto.randomUUID is not there on pages without HTTPS. */
+/** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */
 export const newKey = () => Array.from({ length: 3 }, () => Math.random().toString(36).slice(2)).join('');
 
 export interface PostOptions extends RequestOptions {
   token?: string;
-  /** May be sent again by itself; when it is not said: if it has an idempotency key. */
+  /** Whether the request may be retried automatically. By default it may if it has an idempotency key. */
   repeatable?: boolean;
-  /** In place of the global one. */
+  /** Replaces the global fetch(). */
   fetch?: typeof fetch;
 }
 
 const REPEATS = 3;
 const PATIENCE_MS = 30_000;
 
-/** The server, or who stands before it, cannot answer now. */
+/** Returns true for the statuses 502 to 504, which mean that the server or a proxy is temporarily unavailable. */
 const isGatewayError = (status: number) => status > 501 && status < 505;
 
-/** Another server may be able to. */
+/** Returns true if the server is unreachable or unavailable, so that another server may be able to respond. */
 export const isAway = ({ retryable, status }: KalamError): boolean =>
   retryable && (status === 0 || isGatewayError(status));
 
 export const aborted = (signal: AbortSignal) =>
   new KalamError('ABORTED', 'The call was aborted', { cause: signal.reason });
 
-/** Resolves after a time; rejects when the signal is aborted. */
+/** Resolves after `ms` milliseconds, or rejects when the signal is aborted. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((done, fail) => {
     const end = () => {
@@ -56,19 +59,23 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-/** A `Map`, a `Promise` and their like: JSON has `{}` for them, whatever they hold. */
+/**
+ * Returns true for objects such as a `Map` or a `Promise`, which JSON.stringify writes as `{}` regardless of their
+ * content.
+ */
 function isOpaque(part: unknown): boolean {
   const prototype = typeof part === 'object' && part && Object.getPrototypeOf(part);
   return prototype && Object.getPrototypeOf(prototype) && !Array.isArray(part) && Object.keys(part!).length === 0;
 }
 
 /**
- * JSON as the server reads it: BIGINT as text, typed arrays as arrays of numbers. Throws for values that
- * JSON.stringify makes null, or leaves out: a column would be emptied without a word.
+ * Encodes a value as JSON for the server: a bigint becomes a string, and a typed array becomes an array of numbers.
+ * Throws `INVALID_INPUT` for values that JSON.stringify would omit or turn into null, because that would silently clear
+ * a column.
  */
 export function encode(value: unknown): string {
   return JSON.stringify(value, function (this: Record<string, unknown>, name: string, part: unknown) {
-    const given = this[name]; // `part` is what its toJSON() gives
+    const given = this[name]; // the original value; `part` is the result of its toJSON()
     if (typeof given === 'bigint') {
       return String(given);
     }
@@ -95,27 +102,31 @@ export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Prom
   if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
     return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
   }
-  return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value; // as the server writes them
+  // NaN and the infinities are sent as strings, which is how the server writes them.
+  return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value;
 }));
 
-/** A request whose values can be sent. */
+/** Returns a copy of the request in which the parameters of all statements are ready for `encode`. */
 export const withParams = async ({ params, statements, ...more }: SqlRequest): Promise<SqlRequest> => ({
   ...more,
   ...(params && { params: await toParams(params) }),
   ...(statements && { statements: (await Promise.all(statements.map(withParams))) as SqlStatement[] }),
 });
 
-/** The write has an idempotency key, and its table cannot keep one: a STREAM. */
+/** Returns true if a write was rejected because its table is a STREAM, which does not accept idempotency keys. */
 export const isKeyless = ({ sqlstate, message }: KalamError): boolean =>
   sqlstate === '0A000' && message.includes('Idempotency-Key');
 
-/** The connection was never there, so that nothing can have run. Node says so; browsers do not. */
+/**
+ * Returns true if no connection was established, so the request cannot have run. Node reports this, but browsers do
+ * not.
+ */
 const isUnsent = ({ cause }: KalamError): boolean =>
   /CONNREFUSED|NOTFOUND|UNREACH|CONNECT_TIMEOUT/.test((cause as { cause?: { code?: string } })?.cause?.code ?? '');
 
 /**
- * Sends JSON, or a form, and returns the JSON of the answer. Whatever goes wrong is a KalamError. A server that does
- * not answer, or says that it cannot, is left for the next one.
+ * Posts JSON or a form, and returns the parsed JSON response. Every failure is a `KalamError`. If a server is
+ * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
  */
 export async function post<T>(
   servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
@@ -128,7 +139,8 @@ export async function post<T>(
       const error = cause as KalamError;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
       const hasNext = isAway(error) && repeat < others;
-      const isLost = error.sqlstate === '40001' && (body as SqlRequest).transaction_id; // has to begin again
+      // After a serialization failure the whole transaction must restart, so its statement is not retried.
+      const isLost = error.sqlstate === '40001' && (body as SqlRequest).transaction_id;
       const may = options.repeatable ?? (options.idempotencyKey || (hasNext && isUnsent(error)));
       if (isAway(error)) {
         servers.leave(url);
@@ -159,7 +171,7 @@ async function send<T>(url: string, body: unknown, options: PostOptions): Promis
     if (signal?.aborted) {
       throw aborted(signal);
     }
-    // Node says "fetch failed" and has the reason in `cause`.
+    // Node's message is only "fetch failed", and the actual reason is in `cause`.
     const { cause: deeper, message } = cause as Error & { cause?: Error };
     throw new KalamError('NETWORK', `No answer from ${url}: ${deeper?.message || message}`, { cause, retryable: true });
   }

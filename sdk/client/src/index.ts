@@ -1,3 +1,4 @@
+// The public API of `@kalamdb/client`.
 export type { AccountCalls } from './account.js';
 export {
   Auth, isLikelyTransientAuthProviderError, resolveAuthProviderWithRetry, type AuthCredentials, type AuthProvider,

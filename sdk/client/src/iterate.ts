@@ -1,23 +1,23 @@
-// The events of a live query for `for await`.
+// `events`: the events of a live query as an async iterator.
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import { withRows } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 
 type WithRows<E, T> =
   E extends unknown ? { [K in keyof E]: K extends 'rows' | 'old_values' ? T[] : E[K] } : never;
-/** Rows as `T`; errors are thrown. */
+/** An event of a live query, with rows of type `T`. There is no error event, because the iterator throws errors. */
 export type RowEvent<T> = WithRows<Exclude<LiveEvent, { type: 'error' }>, T>;
 
 const MOST = 1000;
 
 export interface Iterators {
   /**
-   * The events of a live query, with rows as plain objects:
+   * Iterates over the events of a live query, with rows as plain objects:
    *
    *     for await (const event of client.events('SELECT * FROM chat.messages', { signal })) { … }
    *
-   * Ends when the signal is aborted. While the loop is slower than the changes, and too many events wait for it, the
-   * subscription rests; then it goes on from where it was.
+   * The iteration ends when the signal is aborted, and throws a `KalamError` if the query fails. If the loop falls
+   * 1,000 events behind, the subscription is paused, and later resumes from the same position.
    */
   events<T = Record<string, unknown>>(sql: string, options?: EventsOptions): AsyncGenerator<RowEvent<T>, void>;
 }

@@ -1,54 +1,54 @@
-// What the parts of the client share about live queries. `subscriptions.ts` is a LiveSource over one connection;
-// `rows.ts` turns the events into the current rows; `watch.ts` and the frameworks build on both.
+// The types of live queries. `subscriptions.ts` implements LiveSource over one connection, and `rows.ts` turns the
+// events into the current rows. `watch.ts` and the framework packages build on both.
 import type { Change, Column, InitialDataBatch, SubscriptionAck } from './messages.js';
 import type { KalamError } from './errors.js';
 
-/** A live query. Equal ones share one subscription on the wire. */
+/** A live query. Identical queries share one subscription on the server. */
 export interface LiveQuery {
-  /** Any SELECT. */
+  /** The SELECT statement. */
   sql: string;
-  /** Values for $1, $2 and so on. */
+  /** Values for the parameters $1, $2 and so on. */
   params?: readonly unknown[];
-  /** Only what has changed since this `_seq`, then changes. */
+  /** Resumes after this `_seq`: the initial result contains only the rows that have changed since then. */
   from?: string;
-  /** Only the newest rows, so many; 0: changes alone. */
+  /** Limits the initial result to this many of the newest rows. With 0, only changes are sent. */
   lastRows?: number;
-  /** Rows in a message, at most. */
+  /** The maximum number of rows in one message. */
   batchSize?: number;
 }
 
 /**
- * What a subscription tells, in the order of the server's commits, nothing twice and nothing left out, whatever happens
- * to the connection. After a break come `reconnecting`, then a `subscription_ack`, and either the rows that changed
- * meanwhile or, when it says `resync`, all rows anew.
+ * An event of a subscription. Events arrive in commit order, without gaps or duplicates, even if the connection is
+ * lost. A lost connection produces `reconnecting` and then a new `subscription_ack`. The rows that changed in the
+ * meantime follow, or all rows if the acknowledgement has `resync` set.
  */
 export type LiveEvent =
   | SubscriptionAck
   | InitialDataBatch
   | Change
   | { type: 'reconnecting' }
-  /** The last event: the server has ended the subscription, or refused it. */
+  /** The final event, sent if the subscription was rejected or has ended with an error. */
   | { type: 'error'; error: KalamError };
 
 export interface LiveSubscription {
-  /** That of its events. */
+  /** The `subscription_id` that the subscription's events carry. */
   readonly id: string;
-  /** The columns, once the server has acknowledged. */
+  /** The columns of the result, or undefined until the server has acknowledged the subscription. */
   readonly schema: readonly Column[] | undefined;
-  /** The highest `_seq` seen: where to resume from. */
+  /** The highest `_seq` received so far. Pass it as `from` to resume. */
   readonly lastSeq: string | undefined;
-  /** Resolves when the server has acknowledged, rejects when it has refused. */
+  /** Resolves when the server has acknowledged the subscription, and rejects if it fails or is stopped before that. */
   readonly ready: Promise<void>;
-  /** Ends it; no event comes after this call. May be called twice. */
+  /** Ends the subscription. No event is delivered after this call, and calling it again has no effect. */
   stop(): void;
 }
 
 export interface LiveSource {
-  /** Never calls `listener` before it has returned. */
+  /** Starts a live query. `listener` is never called before this method has returned. */
   subscribe(query: LiveQuery, listener: (event: LiveEvent) => void): LiveSubscription;
   /**
-   * Resolves when every change that was committed before this call has been told to the listeners: after the next
-   * connection has caught up, when this one is lost. Rejects when the client is disconnected.
+   * Resolves when the listeners have received every change that was committed before this call. If the connection is
+   * lost, it resolves once the next connection has caught up. Rejects if the client is disconnected.
    */
   sync(): Promise<void>;
 }

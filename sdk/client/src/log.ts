@@ -1,4 +1,4 @@
-// What the client does, for who looks for a mistake.
+// The client's diagnostic log.
 import { tell } from './errors.js';
 
 export const LogLevel = { Verbose: 0, Debug: 1, Info: 2, Warn: 3, Error: 4, None: 5 } as const;
@@ -7,17 +7,17 @@ export type LogLevel = (typeof LogLevel)[keyof typeof LogLevel];
 export interface LogEntry {
   level: LogLevel;
   message: string;
-  /** The part of the client that says it: `socket`. */
+  /** The component that wrote the entry. Currently always `socket`. */
   tag: string;
-  /** Milliseconds since 1970. */
+  /** The time of the entry in milliseconds since 1970. */
   timestamp: number;
 }
 export type LogListener = (entry: LogEntry) => void;
 
 export interface LogOptions {
-  /** Warn */
+  /** The lowest level that is logged. The default is `LogLevel.Warn`. */
   logLevel?: LogLevel;
-  /** In place of the console. */
+  /** Receives the log entries instead of the console. */
   logListener?: LogListener;
 }
 

@@ -1,2 +1,2 @@
-// In the place of node_socket.ts, in what is bundled for browsers: those have a WebSocket.
+// Replaces node_socket.ts in browser bundles, because browsers have a built-in WebSocket.
 export {};

@@ -1,4 +1,5 @@
-// A WebSocket over node:http, for Node 18 and 20, which have none. Only what socket.ts uses of the browsers' interface.
+// A WebSocket client over node:http for Node 18 and 20, which have none built in. It implements only the part of the
+// browser interface that wire.ts uses.
 import { createHash, randomBytes } from 'node:crypto';
 import { request as http } from 'node:http';
 import { request as https } from 'node:https';
@@ -13,8 +14,8 @@ export class NodeSocket {
   binaryType = 'arraybuffer';
   private stream?: Socket;
   private unread: Buffer[] = [];
-  private size = 0; // of what is unread
-  private wanted = 2; // bytes, before there is anything to read
+  private size = 0; // total number of bytes in `unread`
+  private wanted = 2; // number of buffered bytes needed before parsing can continue
   private parts: Buffer[] = [];
   private kind = TEXT;
   private ended = false;
@@ -59,7 +60,7 @@ export class NodeSocket {
     if (!this.ended) {
       this.ended = true;
       if (this.stream) {
-        this.stream.destroySoon(); // after what was written
+        this.stream.destroySoon(); // closes the socket once the buffered data has been written
       } else {
         this.request.destroy();
       }
@@ -81,7 +82,7 @@ export class NodeSocket {
     this.stream?.write(Buffer.concat([head, mask, body.map((byte, i) => byte ^ mask[i & 3]!)]));
   }
 
-  // Frames may come in pieces: they are put together when one is whole.
+  // Buffers the received bytes, and processes each frame once it is complete.
   private read(chunk: Buffer): void {
     this.unread.push(chunk);
     this.size += chunk.length;

@@ -1,8 +1,9 @@
-// Writes that outlive a lost connection, and the page, with the rows that watches showed last.
+// `@kalamdb/client/offline`: a write queue that survives lost connections and page reloads, and a cache of the last
+// rows of watches.
 //
-// A write is in IndexedDB before the page hears of it (outbox.ts), and is sent in its turn (sender.ts). A refused one
-// stays until the application has dealt with it. Nothing is sent or shown as another user than the one who wrote it.
-// Passwords and tokens are not kept here.
+// A write is stored in IndexedDB before the page displays it (outbox.ts), and writes are sent in order (sender.ts). A
+// write that the server rejects is retained until the application retries or discards it. A write is only ever sent or
+// shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
 import { createDatabase, createKeptRows } from './database.js';
 import { KalamError, tell } from './errors.js';
@@ -13,59 +14,68 @@ import { createSender, MOST } from './sender.js';
 import type { Device } from './store.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
-/** A write that waits, or was refused. */
+/** A write that is waiting in the queue, or that the server has rejected. */
 export interface QueuedWrite {
-  /** Its idempotency key. */
+  /** The write's idempotency key. */
   readonly key: string;
-  /** Its author. */
+  /** The user who made the write. */
   readonly user: string;
   readonly request: SqlRequest;
-  /** The `table` and `values`, when a single row is written. */
+  /** The table and the values, if the request writes a single row. */
   readonly row?: RowWrite;
   readonly createdAt: Date;
 }
 
-/** It stays until `retry` or `discard` is called with it. */
+/** A write that the server has rejected. It is retained until it is passed to `retry` or `discard`. */
 export interface RefusedWrite extends QueuedWrite {
   readonly error: KalamError;
 }
 
 export interface QueueOptions {
-  /** The server refuses a write for good. Who still waits for it gets the error besides. */
+  /** Called when the server rejects a write permanently. If the write's promise is still pending, it also rejects. */
   onConflict?: (write: QueuedWrite, error: KalamError) => void;
-  /** How many wait now. */
+  /** Called with the number of waiting writes whenever the queue changes. */
   onPending?: (count: number) => void;
-  /** False: the rows that watches show are not kept on this device. */
+  /** Set to false to disable caching the rows of watches on this device. */
   rows?: boolean;
 }
 
 export interface WriteQueue {
-  /** How many writes of this user wait. */
+  /** The number of the current user's writes that are waiting to be committed. */
   readonly pending: number;
-  /** The writes of this user that the server has refused, oldest first: the same array until that changes. */
+  /**
+   * The current user's writes that the server has rejected, oldest first. The array stays the same until the list
+   * changes.
+   */
   readonly refused: readonly RefusedWrite[];
-  /** Calls back whenever one of the two changes. */
+  /** Calls `listener` whenever `pending` or `refused` changes. Returns a function that removes the listener. */
   subscribe(listener: () => void): () => void;
-  /** Sends a refused write again, behind those that wait. Of a single row, some values may be others. */
+  /**
+   * Adds a rejected write to the end of the queue again. For a single-row write, `changes` replaces some of its values;
+   * for other writes it causes an `INVALID_INPUT` error.
+   */
   retry(write: RefusedWrite, changes?: object): Promise<void>;
   discard(write: QueuedWrite): Promise<void>;
-  /** For `createClient`. */
+  /** Connects the queue to a client. Only `createClient` calls this. */
   attach(core: Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run'>): AttachedQueue | undefined;
 }
 
 export interface AttachedQueue extends Device {
   run: Core['run'];
-  /** Removes what is kept of a user: by itself of the last one. */
+  /** Deletes a user's queued writes and cached rows. The default is the most recent user. */
   clear(user?: string): Promise<void>;
-  /** Another user has logged in, or none. */
+  /** Resumes sending after a login or logout. */
   resume(): void;
 }
 
-/** A new write as it is kept: with values that JSON has, those of a row also by their columns. */
+/**
+ * Converts a new write to its stored form, which contains only JSON values. For a single-row write, the converted
+ * values are also stored by column.
+ */
 async function toStored(
   user: string, key: string, statements: SqlRequest, namespace?: string, row?: RowWrite): Promise<Stored> {
   const request = JSON.parse(encode({ namespace_id: namespace, ...(await withParams(statements)) })) as SqlRequest;
-  const params = [...(request.params ?? [])]; // of a row: its values, then its keys
+  const params = [...(request.params ?? [])]; // a single-row write has its values first, then its keys
   const take = (of: object) => Object.fromEntries(Object.keys(of).map((name) => [name, params.shift()]));
   return {
     key, user, request, createdAt: new Date(),
@@ -88,7 +98,7 @@ function attachQueue(
   const sendAll = createSender(core, outbox, database, onConflict);
   const loaded = outbox.load().then(() => void sendAll(), () => undefined);
 
-  /** Stores a write behind all others, in the place of a refused one. */
+  /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
   async function add(statements: SqlRequest, key: string, row?: RowWrite, refusal?: Stored): Promise<void> {
     const write = await toStored(await who(), key, statements, namespace, row);
     if (outbox.waiting().length >= MOST) {
@@ -97,7 +107,10 @@ function attachQueue(
     await outbox.change([...(refusal ? [{ key: refusal.key }] : []), { key, write }], 'strict');
   }
 
-  /** Without a place to wait a write may still arrive, unless it would overtake others. */
+  /**
+   * Sends a write directly after storing it has failed, unless it would overtake queued writes. Throws `NOT_STORED` if
+   * the write cannot be sent either.
+   */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
     const answer = outbox.waiting().length > 0 ? undefined : await send().catch((error: KalamError) => {
       if (error.code !== 'NETWORK') {
@@ -126,7 +139,7 @@ function attachQueue(
     void sendAll();
   });
 
-  let added: Promise<unknown> = loaded; // the write before
+  let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
     const { signal, row, idempotencyKey: key = row?.id ?? newKey() } = options;
     const tables = tablesOf(statements);
@@ -173,7 +186,7 @@ function attachQueue(
 
     async clear(named) {
       await loaded;
-      const user = named ?? outbox.user; // whoever comes next may be known already
+      const user = named ?? outbox.user; // read now, because the next user may log in during the cleanup
       if (user === undefined) {
         return;
       }
@@ -192,7 +205,7 @@ function attachQueue(
     async retry(write, changes) {
       const refusal = outbox.refused().find(({ key }) => key === write.key);
       if (!refusal) {
-        return; // another tab has dealt with it
+        return; // another tab has already retried or discarded it
       }
       if (changes && !refusal.row) {
         throw new KalamError('INVALID_INPUT', 'Only the write of a single row has values that can be changed');
@@ -207,10 +220,14 @@ function attachQueue(
 }
 
 /**
+ * Creates an offline queue for the `queue` option of `createClient`:
+ *
  *     const queue = createQueue({ onConflict: (write, error) => … });
  *     const client = createClient({ url, authProvider, queue });
  *
- * From now on every INSERT, UPDATE and DELETE of the client resolves when the server has it, however long that takes.
+ * Every INSERT, UPDATE and DELETE of that client then resolves when the server has committed it, however long that
+ * takes. A write fails with `QUEUE_FULL` if 1,000 are already waiting, and with `NOT_STORED` if it can be neither
+ * stored nor sent.
  */
 export function createQueue(options: QueueOptions = {}): WriteQueue {
   const listeners = new Set<() => void>();
@@ -236,13 +253,13 @@ export function createQueue(options: QueueOptions = {}): WriteQueue {
       return refused;
     },
     subscribe(listener) {
-      const own = () => listener(); // the same function may listen twice
+      const own = () => listener(); // a wrapper, so that one function can be added twice
       listeners.add(own);
       return () => void listeners.delete(own);
     },
     retry: async (...call) => attached?.retry(...call),
     discard: async (write) => attached?.discard(write),
-    // On a server there is no IndexedDB.
+    // Without IndexedDB, such as in Node, the client works without a queue.
     attach: (core) => (attached = typeof indexedDB === 'undefined' ? undefined : attachQueue(core, options, changed)),
   };
 }

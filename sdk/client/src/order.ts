@@ -1,9 +1,9 @@
-// ORDER BY as the server does it.
+// Compares rows in the same order as the server's ORDER BY.
 import type { Cell, Column, OrderKey, Row } from './messages.js';
 
-// Each of these gets two values that differ.
+// The comparison functions below assume that their two arguments differ.
 
-/** By code points, as UTF-8 is. A string sorts before its extensions. */
+/** Compares strings by code point, which is the order of UTF-8. A prefix sorts before the longer string. */
 function compareText(a: string, b: string): number {
   let i = 0;
   while (i < a.length && a[i] === b[i]) {
@@ -12,13 +12,18 @@ function compareText(a: string, b: string): number {
   return (a.codePointAt(i) ?? -1) - (b.codePointAt(i) ?? -1);
 }
 
-/** Digits of any length, with equally many after the point; such as a `_seq`. */
+/**
+ * Compares decimal strings of any length, such as `_seq` values. Both must have the same number of fractional digits.
+ */
 export function compareDigits(a: string, b: string): number {
   const sign = a[0] === '-' ? -1 : 1;
   return sign !== (b[0] === '-' ? -1 : 1) ? sign : sign * (a.length - b.length || (a < b ? -1 : 1));
 }
 
-/** NaN is above everything. Times so far away that a number rounds them are texts, and may be the same as one. */
+/**
+ * Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings,
+ * and may compare as equal after rounding.
+ */
 const compareNumbers = (a: Cell, b: Cell) => a === 'NaN' ? 1 : b === 'NaN' ? -1 : Number(a) - Number(b);
 
 function compareBytes(a: number[], b: number[]): number {
@@ -26,7 +31,9 @@ function compareBytes(a: number[], b: number[]): number {
   return i < 0 ? a.length - b.length : a[i] - (b[i] ?? -1);
 }
 
-/** IPv4 first; then the network, the length of its mask, the address: as digits that compare like texts. */
+/**
+ * Returns a string that sorts like an INET value: by family with IPv4 first, then by network, mask length and address.
+ */
 function inetKey(text: string): string {
   const [address, mask] = text.split('/') as [string, string?];
   const isV6 = address.includes(':');
@@ -52,7 +59,7 @@ function comparison(type: Column['data_type'] | undefined): (a: never, b: never)
   return type === 'BigInt' || typeof type === 'object' ? compareDigits : compareNumbers;
 }
 
-/** Compares rows by the columns of ORDER BY; 0 for those that it does not tell apart. */
+/** Returns a function that compares rows by the ORDER BY columns. It returns 0 for rows that are tied. */
 export function compareRows(order: readonly OrderKey[], schema: readonly Column[]): (a: Row, b: Row) => number {
   const terms = order.map(({ column, desc, nulls_first }) => {
     const type = schema.find(({ name }) => name === column)?.data_type;

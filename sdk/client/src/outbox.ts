@@ -1,5 +1,5 @@
-// The writes on this device that wait for the server, or were refused. All tabs know the same ones: a change is stored
-// in IndexedDB, then told to this tab and the others.
+// The writes on this device that are waiting for the server or were rejected. All tabs see the same writes, because
+// every change is stored in IndexedDB and then announced to this tab and the others.
 import type { Tokens } from './auth.js';
 import { settled, type Database } from './database.js';
 import { KalamError } from './errors.js';
@@ -8,17 +8,17 @@ import type { QueuedWrite } from './offline.js';
 import { writtenRow, type Writes } from './writes.js';
 
 export interface Stored extends QueuedWrite {
-  /** Its key in the object store, by which they are in order. */
+  /** The auto-incremented key in the object store, which determines the order of the writes. */
   id?: IDBValidKey;
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
 }
 
-/** A change of a write. Without `write` it is gone. */
+/** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface News {
   key: string;
-  /** Of a write that is gone, when this tab may not know it. */
+  /** The object store key of a removed write, in case this tab does not know the write. */
   id?: IDBValidKey;
   write?: Stored;
   answer?: SqlResponse;
@@ -31,42 +31,48 @@ interface Caller {
 }
 
 export interface Outbox {
-  /** The user whose writes are meant: without a network, the last one who was here. */
+  /** The current user. When offline, this is the last user who used the device. */
   user: string | undefined;
-  /** The writes of all users, in order. */
+  /** Returns the writes of all users, in order. */
   all(): Stored[];
-  /** Calls of this tab that have no answer yet, by the key of their write. */
+  /** The pending promises of this tab, by the idempotency key of their write. */
   readonly callers: Map<string, Caller>;
-  /** Tables whose writes never wait: they are sent at once, or not at all. */
+  /** The known STREAM tables. Writes to them are never queued: they are sent immediately or fail. */
   streams: readonly string[];
-  /** The user's writes that wait for the server. */
+  /** Returns the current user's writes that are waiting for the server. */
   waiting(): Stored[];
-  /** The user's writes that it has refused. */
+  /** Returns the current user's writes that the server has rejected. */
   refused(): Stored[];
-  /** Asks for the credentials; rejects when nobody was here before either. */
+  /**
+   * Returns the current user according to the credentials. If they are unavailable, falls back to the device's last
+   * user, and rejects if there is none.
+   */
   who(): Promise<string>;
-  /** Reads what earlier pages have left. */
+  /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
   change(news: readonly News[], durability?: IDBTransactionDurability): Promise<void>;
-  /** Tells of changes that are stored already. */
+  /** Announces changes that are already stored to this tab and the others. */
   tell(news: readonly News[]): void;
 }
 
-/** Errors lose their class on their way through the database, and to other tabs. */
+/** Converts an error to a plain object, because IndexedDB and messages between tabs do not preserve its class. */
 export const packed = ({ code, message, ...more }: KalamError) => ({ ...more, code, message }) as KalamError;
 export const unpacked = (error: KalamError) => new KalamError(error.code, error.message, error);
 
-/** Comments and texts say nothing about the statement; a name in quotes is taken as it is. */
+/**
+ * Matches comments and string literals, which are ignored when classifying a statement, and captures quoted names,
+ * which are preserved.
+ */
 const ASIDE = /("(?:[^"]|"")*")|--.*|\/\*[^]*?\*\/|'(?:[^']|'')*'/g;
-/** A write, and its table. */
+/** Matches an INSERT, UPDATE or DELETE, and captures its table. */
 const WRITES = new RegExp('^\\s*(?:with\\b[^]*?\\b)?(?:insert\\s+into|delete\\s+from|update(?=[^]*\\sset\\b))\\s+' +
   '((?:"(?:[^"]|"")*"|[^\\s("])+)', 'i');
 
-/** The tables that the statements write to; '' for a statement that writes nothing. */
+/** Returns the target table of each statement, or '' for a statement that is not a write. */
 export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
   statements.map((one) => WRITES.exec(one.sql.replace(ASIDE, (_, name?: string) => name ?? ' '))?.[1] ?? '');
 
-/** `changed` is called after each change, with the outbox. */
+/** Creates the outbox. `changed` is called with it after every change. */
 export function createOutbox(
   name: string, tokens: Tokens, database: Database, writes: Writes, changed: (outbox: Outbox) => void): Outbox {
   const known = new Map<string, Stored>();
@@ -78,7 +84,7 @@ export function createOutbox(
   function hear({ key, write, answer, error = write?.error }: News): void {
     const before = known.get(key);
     if (write) {
-      known.set(key, write); // in its place
+      known.set(key, write); // an existing write retains its position in the map
     } else {
       known.delete(key);
     }
@@ -116,7 +122,7 @@ export function createOutbox(
           changed(outbox);
         }
       } catch (error) {
-        if ((error as KalamError).code === 'NOT_LOGGED_IN') { // not for want of a network
+        if ((error as KalamError).code === 'NOT_LOGGED_IN') { // the user has logged out, as opposed to being offline
           outbox.user = undefined;
           changed(outbox);
         }

@@ -1,11 +1,11 @@
-// Writes laid over the rows of a live query, until it tells of them.
+// Optimistic writes, which are layered over the rows of a live query until the query itself reports them.
 //
-// An insert whose key the server chooses is told of by the live query before its answer or after it. Until the answer
-// names the row, rows that came since and may be that one are not shown: nothing is there twice, and no row of somebody
-// else is taken for it.
+// If the server generates the key of an inserted row, the live query may report the row before or after the insert's
+// response. Until the response identifies the row, newly arrived rows that could be that row are hidden. A row
+// therefore never appears twice, and another client's row is never mistaken for it.
 //
-// A written row belongs to the query as any other does: it has to meet its condition, and is sorted and cut with the
-// rest. Columns that the answer has yet to bring have their defaults.
+// An optimistic row is filtered, sorted and limited like any other row of the query. Columns that were not written show
+// their defaults until the response arrives.
 import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
@@ -15,47 +15,59 @@ import type { RowWrite } from './writes.js';
 
 interface Layer<T> {
   readonly write: RowWrite;
-  /** Of the row that is written. */
+  /** The `$key` of the written row. */
   readonly key: string;
-  /** By its primary key, once that is known: rows that are being loaded have yet to get `key`. */
+  /**
+   * The row's primary key, once it is known. It is needed to match rows that are still loading and do not have `key`
+   * yet.
+   */
   id?: string;
-  /** Cells as the server sends them: those that were given, later the whole row that it has answered. */
+  /** The cells in the server's wire format: first the written values, and later the whole row from the response. */
   row: Row;
   isAnswered: boolean;
-  /** Where an inserted row is shown: behind all others. */
+  /** The rank of an inserted row, which places it after all rows with the same sort key. */
   rank: number;
-  /** Rows from this rank on may be the inserted one. */
+  /**
+   * Rows with at least this rank arrived after the insert began, and may be the inserted row. Infinity if the row's key
+   * is known.
+   */
   since: number;
-  /** What was made last, and what of. */
+  /** The most recently built entry, which is cached, and the entry that it was based on. */
   entry?: Entry<T>;
   from?: Entry<T>;
 }
 
-/** Which rows a query has, as far as that can be told here. */
+/** The query's filter and limit, to the extent that the client can evaluate them. */
 export interface Condition {
   where?: Readonly<Record<string, unknown>>;
   limit?: number;
-  /** The limit is that of the last rows. */
+  /** True if the limit selects the last rows instead of the first. */
   reverse?: boolean;
 }
 
 export interface Overlay<T> {
-  /** The rows with all writes: the same array, and the same objects in it, until something changes. */
+  /** Returns the rows with all writes applied. The array and its objects stay the same until something changes. */
   list(): readonly T[];
-  /** Of a row that is shown. */
+  /** Returns the entry with this `$key`, with all writes applied. */
   find(key: string): Entry<T> | undefined;
-  /** The `$key` of a row, by its primary key. */
+  /** Returns the `$key` of the row with this primary key. */
   keyOf(id: string): string;
-  /** `asOf`: when the rows were known to be complete; a write from before may be among them. */
+  /**
+   * Adds a write. `asOf` is the time at which the rows were last current; a write from before then may already be among
+   * them.
+   */
   begin(write: RowWrite, asOf?: number): void;
-  /** The row as it was written; null: nothing was. True when the live query has yet to tell of it. */
+  /**
+   * Records a write's response: `row` is the written row, or null if nothing was written. Returns true if the live
+   * query has not reported the write yet.
+   */
   answer(write: RowWrite, row?: Row | null): boolean;
   end(write: RowWrite): void;
-  /** Ends the writes that the live query has told of. */
+  /** Removes the writes that the live query has reported. */
   settle(): void;
 }
 
-/** As the server would send a value that is given to it. */
+/** Converts a written value to the form in which the server would send it back. */
 function toCell(given: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   const value = given instanceof Date ? given.toJSON() : given;
   if (value === null) {
@@ -74,22 +86,22 @@ function toCell(given: unknown, type?: DataType, jsonStrings?: boolean): Cell {
       return String(value);
     case 'Uuid':
       return String(value).toLowerCase();
-    default: // a queued write has its bytes in `data`
+    default: // a queued write stores binary values in `data`
       return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : (value as { data?: Cell }).data ?? value;
   }
 }
 
-/** Ranks of inserted rows begin here, above those of all others. */
+/** The ranks of optimistically inserted rows start here, above those of all other rows. */
 const WRITTEN = 2 ** 52;
 
-/** Types whose values have one form only. */
+/** Types whose values have only one representation, so that the client can test them for equality. */
 const exact = new Set<unknown>(['Text', 'BigInt', 'Int', 'SmallInt', 'Boolean', 'Uuid']);
 
-/** `user`: who writes. */
+/** Creates an overlay for `rows`. `user` returns the id of the writing user, which column defaults may need. */
 export function createOverlay<T>(
   rows: Rows<T>, { where = {}, limit = Infinity, reverse }: Condition, user: () => string | undefined): Overlay<T> {
   const layers = new Map<string, Layer<T>>();
-  /** Keys of rows that are known to be ours. */
+  /** The keys of rows that are known to come from this overlay's own inserts. */
   const ours = new Set<string>();
   let last: readonly T[] = [];
   let lastRank = WRITTEN;
@@ -106,7 +118,7 @@ export function createOverlay<T>(
       !(name in row) || !exact.has(data_type) || isSame(row[name], entry.row[name]));
   }
 
-  /** A row is left out for what is known, and not for what the server has yet to say. */
+  /** Tests an optimistic row against the filter. A condition whose outcome depends on the server counts as met. */
   const meets = ({ row }: Entry<T>) => rows.schema.every(({ name, data_type, flags }) => {
     const isKnown = name in where && exact.has(data_type) && !(row[name] === null && flags?.includes('nn'));
     return !isKnown || [where[name]].flat().some((value) => isSame(toCell(value, data_type), row[name]));
@@ -150,16 +162,19 @@ export function createOverlay<T>(
   const entries = () => [...layers.values()].reduce(lay, [...rows.entries]);
 
   /**
-   * A remove lasts until `end`: a row that the live query lacks may be one whose insert is still on the way. So do
-   * later writes with its primary key, which it would hide.
+   * Removes the writes that the live query has reported. A removal stays until `end`, because a row that is missing
+   * from the query may be one whose insert has not arrived yet. Later writes with the same primary key also stay,
+   * because the removal would otherwise hide them.
    */
   function settle(): void {
     const removed = new Set<string | undefined>();
     for (const [id, layer] of layers) {
       const { write: { kind }, key, isAnswered, row } = layer;
       const there = rows.entries.find(isOf(layer));
-      const isTold = kind === 'insert' ? there?.key === key // while rows are loaded again, old ones keep their old key
-        : there && row._seq && compareDigits(String(there.row._seq), String(row._seq)) > 0; // that one, or a later one
+      // An insert is matched by `key`, because old rows retain their old key during a reload.
+      // Any other write is reflected once the query has that version of the row, or a later one.
+      const isTold = kind === 'insert' ? there?.key === key
+        : there && row._seq && compareDigits(String(there.row._seq), String(row._seq)) > 0;
       if (kind === 'remove') {
         removed.add(layer.id ?? key);
       } else if (isAnswered && isTold && !removed.has(layer.id)) {
@@ -187,7 +202,7 @@ export function createOverlay<T>(
     begin(write, asOf = 0) {
       const { id: key, kind, values, keys, json_strings, after, at } = write;
       if (layers.has(key) || !rows.keys.length) {
-        return; // there is nothing to lay it over
+        return; // the write is already applied, or the rows have no key to match it by
       }
       const row = toCells(values, json_strings);
       const known = kind === 'insert' ? row : toCells(keys);

@@ -1,47 +1,48 @@
-// The changes that wait for a look, as a store for user interfaces. System relations have no live queries, so it
-// polls: one request at a time, and none while the page is hidden or nobody listens.
+// A store of the agent changes that are pending review, for user interfaces. It polls, because system relations do not
+// support live queries. At most one request is in flight, and polling pauses while the page is hidden or there are no
+// listeners.
 import type { Tokens } from './auth.js';
 import { tell, type KalamError } from './errors.js';
 
-/** The changes of one token that were neither kept nor undone. */
+/** A summary of one token's changes that were neither kept nor undone. */
 export interface Pending {
   tokenId: string;
   tokenName: string;
-  /** Commits. */
+  /** The number of commits. */
   changes: number;
-  /** Rows that they inserted, updated or deleted; one that two of them changed counts twice. */
+  /** The number of rows that were inserted, updated or deleted. A row that two commits changed counts twice. */
   rows: number;
-  /** The time of the newest. */
+  /** The time of the newest change. */
   lastAt: Date;
-  /** The same to the microsecond, for `keep`. */
+  /** The time of the newest change as a string with microsecond precision, which `keep` uses. */
   until: string;
 }
 
 export interface PendingSnapshot {
   status: 'loading' | 'ready' | 'error';
-  /** After an error: the last answer, unless another user is there now. */
+  /** One entry per token. After an error this is the last successful result, unless the user has changed. */
   pending: readonly Pending[];
   error?: KalamError;
 }
 
 export interface PendingOptions {
-  /** Milliseconds from one answer to the next request: 2000. */
+  /** The delay between a response and the next request in milliseconds. The default is 2000. */
   everyMs?: number;
 }
 
 export interface PendingWatch {
-  /** The same object until something has changed. */
+  /** Returns the current state. The object stays the same until the state changes. */
   getSnapshot(): PendingSnapshot;
-  /** Calls back after each change. Returns the function that ends it. */
+  /** Calls `listener` after every change. Returns a function that removes the listener. */
   subscribe(listener: (snapshot: PendingSnapshot) => void): () => void;
-  /** Asks now, if there are listeners: call it when a live query shows that rows have changed. */
+  /** Polls immediately if there are listeners. Call it when a live query shows that rows have changed. */
   refresh(): void;
 }
 
 interface Source {
   pending(): Promise<Pending[]>;
   tokens: Pick<Tokens, 'session'>;
-  /** Each is called after an undo, and after a token was changed. */
+  /** Callbacks that are invoked after an undo, and after a token is altered or dropped. */
   afterAct: Set<() => void>;
 }
 
@@ -52,7 +53,7 @@ export function watchPending(source: Source, { everyMs = 2000 }: PendingOptions 
   let shownSession = tokens.session;
   let timer: ReturnType<typeof setTimeout> | undefined;
   let isAsking = false;
-  let isWanted = false; // the answer under way may be older than the change that was signalled
+  let isWanted = false; // a refresh was requested during a poll, whose response may already be stale
 
   async function refresh(): Promise<void> {
     clearTimeout(timer);
@@ -68,7 +69,7 @@ export function watchPending(source: Source, { everyMs = 2000 }: PendingOptions 
         ({ status: 'error', pending: session === shownSession ? snapshot.pending : [], error }));
     isAsking = false;
     if (session !== tokens.session) {
-      return refresh(); // the answer was for the user before
+      return refresh(); // the response belongs to the previous user
     }
     shownSession = session;
     if (JSON.stringify(next) !== JSON.stringify(snapshot)) {

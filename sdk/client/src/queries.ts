@@ -1,5 +1,5 @@
-// Calls that send a statement. `query` gives the answer as the server has sent it, `sql` typed objects, and the others
-// rows of cells.
+// Methods that run statements. `query` returns the server's response, `sql` returns typed objects, and `queryOne` and
+// `queryAll` return rows of `KalamCellValue` cells.
 import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
@@ -14,61 +14,63 @@ import { rowRequest, type RowWrite } from './writes.js';
 
 type Params = readonly unknown[];
 
-/** Of a statement that has rows, or of one that has a message instead. */
+/** The result of one statement. It has either `schema` and `rows`, or a `message`. */
 export interface QueryResult {
   schema?: Column[];
-  /** Arrays, in the order of `schema`. */
+  /** The rows as arrays of values, in the order of `schema`. */
   rows?: JsonValue[][];
-  /** The same as objects, made when they are first read. */
+  /** The rows as objects keyed by column name. They are created on first access. */
   named_rows?: Record<string, JsonValue>[];
   row_count: number;
   message?: string;
-  /** The user whose rows were read, or as whom it ran. */
+  /** The user whose rows were read, or as whom the statement ran. */
   as_user?: string;
 }
 
 export interface QueryResponse {
   status: 'success' | 'error';
-  /** One for each statement. */
+  /** One result for each statement. */
   results: QueryResult[];
-  /** Milliseconds from the request's arrival to its answer. */
+  /** The server's processing time in milliseconds, from the arrival of the request to the response. */
   took?: number;
-  /** The number by which `UNDO` takes the last commit back; absent: it kept no history. */
+  /** The id that `UNDO` accepts for the last commit. Absent if the commit recorded no history. */
   changeId?: string;
   error?: Pick<SqlError, 'code' | 'message' | 'details'>;
 }
 
-/** One result for each statement of a transaction, and the number of its commit. */
+/** The results of a transaction's statements, and the change id of its commit. */
 export type Results = QueryResult[] & Pick<QueryResponse, 'changeId'>;
 
-/** What the server answers, as the types of either have it. */
+/** The server's response, typed as both the wire format and the public `QueryResponse`. */
 export type Answer = SqlResponse & QueryResponse;
 
+/** Methods that run statements. If a statement or the request fails, they reject with a `KalamError`. */
 export interface QueryCalls<S extends Tables<S> = AnyTables> {
   query(sql: string, params?: Params, options?: RequestOptions): Promise<Answer>;
   /**
-   * Rows as plain objects: a TIMESTAMP is a Date, a BIGINT text.
+   * Runs a statement and returns its rows as plain objects. A TIMESTAMP is a `Date`, and a BIGINT is a string by
+   * default. Each `${…}` is sent as a parameter:
    *
    *     const open = await client.sql<{ id: string }>`SELECT id FROM chat.messages WHERE room = ${room}`;
    */
   sql<T = Record<string, unknown>>(text: TemplateStringsArray, ...values: unknown[]): Promise<T[]>;
   sql<T = Record<string, unknown>>(text: string, params?: Params, options?: RequestOptions): Promise<T[]>;
-  /** The first row, or null. */
+  /** Returns the first row as an object of `KalamCellValue` cells, or null if there are no rows. */
   queryOne(sql: string, params?: Params, options?: RequestOptions): Promise<RowData | null>;
   queryAll(sql: string, params?: Params, options?: RequestOptions): Promise<RowData[]>;
-  /** Rows that know their table, so that their files have addresses. */
+  /** Returns all rows as `KalamRow` objects that are bound to `table`, so that their files have download URLs. */
   queryRows<T extends object = Record<string, JsonValue>>(
     sql: string, table: string, params?: Params, options?: RequestOptions): Promise<KalamRow<T>[]>;
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
-  /** Runs one statement as another user. */
+  /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Answer>;
   insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Answer>;
-  /** Changes columns of the row with this `id`. */
+  /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
   update<Name extends TableName<S>>(
     table: Name, id: unknown, changes: Partial<S[Name]['new']>, options?: RequestOptions): Promise<Answer>;
   delete(table: TableName<S>, id: unknown, options?: RequestOptions): Promise<void>;
   /**
-   * Runs all of them, or none:
+   * Runs the statements in one request and one transaction, and returns one result for each:
    *
    *     await client.transaction([
    *       sql`UPDATE shop.stock SET n = n - 1 WHERE id = ${id}`,
@@ -77,9 +79,9 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    */
   transaction(statements: readonly Statement[], options?: RequestOptions): Promise<Results>;
   /**
-   * The same when the program has to think in between. What `work` does through `tx` is committed at its end, and
-   * rolled back when it throws. When others have changed what it has read, it runs again, up to five times: so it
-   * should change nothing else.
+   * Runs an interactive transaction and returns the result of `work`. Statements sent through `tx` are committed when
+   * `work` returns, and rolled back if it throws. After a conflict or a server failure, `work` runs again, up to five
+   * times in total, so it must have no other side effects.
    *
    *     const left = await client.transaction(async (tx) => {
    *       const [{ n }] = await tx.sql<{ n: number }>`SELECT n FROM shop.stock WHERE id = ${id}`;
@@ -90,18 +92,18 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   transaction<T>(work: (tx: Transaction<S>) => T, options?: TransactionOptions): Promise<Awaited<T>>;
 }
 
-/** The calls of a client, inside a transaction. */
+/** The statement methods of a client, bound to one transaction. */
 export type Transaction<S extends Tables<S> = AnyTables> = Omit<QueryCalls<S>, 'transaction'>;
 
-/** As `sql` makes it, or the compiler of a query builder. */
+/** A statement with its parameters, from the `sql` template tag or from the compiler of a query builder. */
 export interface Statement {
   sql: string;
   params?: Params;
-  /** `params` */
+  /** An alias of `params`, which Kysely's compiled queries use. */
   parameters?: Params;
 }
 
-/** A statement with its values apart. */
+/** A template tag that builds a `Statement`. Each `${…}` becomes a parameter. */
 export const sql = (text: TemplateStringsArray, ...params: unknown[]): Statement =>
   ({ sql: text.reduce((before, part, i) => `${before}$${i}${part}`), params });
 
@@ -127,7 +129,7 @@ export function createQueryCalls<S extends Tables<S>>(
   }
   const query: QueryCalls['query'] = (sql, params, more) => ask({ sql, params: params?.slice() }, more);
 
-  /** With a queue, watches show the row meanwhile. */
+  /** Writes a single row. With an offline queue, watches show the write optimistically. */
   function write(
     kind: RowWrite['kind'], table: string, given: object, keys: RowWrite['keys'], more?: RequestOptions,
   ): Promise<Answer> {
@@ -136,7 +138,7 @@ export function createQueryCalls<S extends Tables<S>>(
     return ask(rowRequest(row, false), { ...more, row });
   }
 
-  /** The rows of the first statement, as `read` makes them. */
+  /** Runs a query and returns the rows of its first statement, converted by `read`. */
   async function rows<T>(
     read: (schema: readonly Column[]) => (row: unknown[]) => T, ...call: Parameters<typeof query>): Promise<T[]> {
     const [result] = (await query(...call)).results;
@@ -180,7 +182,7 @@ export function createQueryCalls<S extends Tables<S>>(
     async transaction<T>(given: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
       if (typeof given === 'function') {
         return inTransaction(core, (run) => {
-          // A second one would be committed by itself.
+          // `tx` has no `transaction` method, because a nested transaction would commit independently.
           const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run }, options);
           return given(tx);
         }, more) as never;

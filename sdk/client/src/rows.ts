@@ -1,31 +1,34 @@
-// The current rows of a live query, from its events.
+// Maintains the current rows of a live query from its events.
 //
-// A row is known by the columns that the acknowledgement flags `pk`, else by a `_seq` that it flags `uq`, else by all
-// its values; of equal rows any will do. It has the place that ORDER BY gives it. Among equals, and without ORDER BY,
-// it keeps the place that it got when it came. While rows are loaded, the first time or after a break, what was there
-// before is still shown.
+// A row is identified by the columns that the acknowledgement flags as `pk`. Without those, it is identified by a
+// `_seq` that is flagged as `uq`, or else by all of its values, in which case identical rows are interchangeable. Rows
+// are sorted by ORDER BY. Ties, and all rows of an unordered query, stay in order of arrival. While rows are being
+// loaded, initially or after a reconnect, the previous rows remain visible.
 import type { LiveEvent } from './live.js';
 import type { Cell, Change, Column, InitialDataBatch, Row, SubscriptionAck } from './messages.js';
 import { compareRows } from './order.js';
 
 export interface Rows<T> {
-  /** Takes an event over. True when `list` has changed as a whole, or the rows are complete again. */
+  /**
+   * Applies an event. Returns true if `list` is now a consistent result: a load has finished, or a change is fully
+   * applied.
+   */
   apply(event: LiveEvent): boolean;
-  /** The rows when they were last complete: the same array, and the same objects in it, until they change. */
+  /** Returns the last complete result. The array and its objects stay the same until the rows change. */
   list(): readonly T[];
-  /** Whether nothing is missing: false while rows are being loaded. */
+  /** False while rows are being loaded. */
   readonly complete: boolean;
-  /** What `list` is made of, in the same order. */
+  /** The entries behind `list`, in the same order. */
   readonly entries: readonly Entry<T>[];
   compare(a: Entry<T>, b: Entry<T>): number;
   readonly schema: readonly Column[];
-  /** Of the columns of a new row. */
+  /** The column defaults for a new row. */
   readonly defaults?: SubscriptionAck['defaults'];
-  /** The columns that a row is known by; none when the rows are not those of one table. */
+  /** The columns that identify a row. Empty if rows can only be identified by their values. */
   readonly keys: readonly string[];
-  /** One more version of a row, which is not among the others. */
+  /** Creates an entry for a version of a row, without adding it to the result. */
   make(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
-  /** Gives the row with that id another key, now or when it comes. */
+  /** Assigns a different `key` to the row with this id, now or when the row arrives. */
   rename(id: string, key: string): void;
 }
 
@@ -33,13 +36,13 @@ export interface Rows<T> {
 export interface Entry<T> {
   row: Row;
   schema: readonly Column[];
-  /** What `show` has made of it. */
+  /** The value that `show` produced for the row. */
   shown: T;
-  /** Its place among rows that ORDER BY does not tell apart; all versions have the same. */
+  /** The order of arrival, which breaks ties in ORDER BY. All versions of a row have the same rank. */
   rank: number;
-  /** All versions have the same: the primary key, or a text of its own. */
+  /** A key that all versions of the row share: its primary key, or a generated string. */
   key: string;
-  /** Another row with the same values. */
+  /** The next entry with identical values, if rows are identified by their values. */
   twin?: Entry<T>;
 }
 
@@ -60,18 +63,18 @@ function take<T>(index: Index<T>, id: string): Entry<T> | undefined {
   return entry;
 }
 
-/** Cells are simple values, or arrays of numbers. */
+/** Compares two cells, each of which is a primitive value or an array of numbers. */
 const isSame = (a: Cell, b: Cell) => a === b || (Array.isArray(a) && String(a) === String(b));
 
-/** Names of the columns that are flagged as primary key. */
+/** Returns the names of the columns that are flagged as the primary key. */
 export const keysOf = (schema: readonly Column[]) =>
   schema.filter((column) => column.flags?.includes('pk')).map((column) => column.name);
 
-/** A text that tells a row apart by its `keys`. */
+/** Returns a string that identifies a row by the values of its `keys` columns. */
 export const idOf = (row: Row, keys: readonly string[]) =>
   (keys.length === 1 ? String(row[keys[0]!]) : JSON.stringify(keys.map((key) => row[key])));
 
-/** Where an entry is among sorted ones, or would be. */
+/** Returns the index at which an entry is, or would be inserted, in a sorted array. */
 export function place<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare: Rows<T>['compare']): number {
   let [from, to] = [0, entries.length];
   while (from < to) {
@@ -81,38 +84,41 @@ export function place<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare:
   return from;
 }
 
-/** All rows in one message, after their acknowledgement. */
+/** Builds a single, final batch of initial rows for an acknowledged subscription. */
 export const batchOf = (
   { subscription_id, batch_control }: SubscriptionAck, rows: Row[] = [], seq?: string): InitialDataBatch => ({
   type: 'initial_data_batch', subscription_id, rows,
   batch_control: { ...batch_control, has_more: false, status: 'ready', last_seq_id: seq ?? null },
 });
 
-/** Makes what `list` has of a row, once for each version. `isPending`: it is being written. */
+/**
+ * Converts a row to the value that `list` returns. Called once for each version. `isPending` is true for an optimistic
+ * row.
+ */
 export type Show<T> = (row: Row, schema: readonly Column[], key: string, isPending?: boolean) => T;
 
 export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> {
   let schema: readonly Column[] = [];
-  /** Those that the query selects. */
+  /** the columns that the query selects, without the hidden ones */
   let selectedColumns: readonly Column[] = [];
   let defaults: SubscriptionAck['defaults'];
-  /** What a row is known by. */
+  /** the columns that identify a row */
   let keys: string[] = [];
   let by: 'pk' | '_seq' | 'values' = 'pk';
-  /** Columns that are there for the order alone. */
+  /** columns that the server sends only for sorting */
   let hidden: string[] = [];
   let compare = (a: Entry<T>, b: Entry<T>) => a.rank - b.rank;
 
   let index: Index<T> = new Map();
-  /** While all rows come anew: those from before. */
+  /** during a full reload, the rows from before the reload */
   let before: Index<T> = new Map();
   let ranks = 0;
   const names = new Map<string, string>();
   let complete = false;
-  /** When they were last complete, in their order; `list` has what is shown of them. */
+  /** the rows of the last complete result, in order; `list` holds their `shown` values */
   let entries: Entry<T>[] = [];
   let list: T[] = [];
-  /** `list` has been given away and must not change any more. */
+  /** true if a caller holds `list`, which must then be copied before it is modified */
   let shared = false;
 
   function begin(ack: SubscriptionAck): void {
@@ -136,7 +142,10 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     complete = false;
   }
 
-  /** Puts an entry in the place of another, or where it belongs. Without `entry` the other is taken out. */
+  /**
+   * Replaces `old` with `entry` in the sorted result. Without `old` it only inserts, and without `entry` it only
+   * removes.
+   */
   function replace(old?: Entry<T>, entry?: Entry<T>): void {
     if (!complete || old === entry) {
       return;
@@ -167,7 +176,10 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     return { row, schema, shown: show(selected, selectedColumns, key, isPending), rank, key };
   }
 
-  /** `old` itself when nothing is different. Updates are told without `_deleted`. */
+  /**
+   * Returns the entry for a row's new values, or `old` itself if nothing has changed. Columns that the event omits,
+   * such as `_deleted` in an update, retain their old values.
+   */
   function renew(values: Row, id: string, old?: Entry<T>): Entry<T> {
     const row: Row = {};
     for (const { name } of schema) {

@@ -1,16 +1,19 @@
-// The types of an application's tables, as `kalam types` writes them:
+// Types for an application's tables, in the form that `kalam types` generates:
 //
 //     import type { Schema } from './kalam.js';
 //     const client = createClient<Schema>({ … });
 
-/** Each table with its rows, and what an INSERT takes. */
+/** Maps each table name to the type of its rows (`row`) and the type that an INSERT accepts (`new`). */
 export type Tables<S> = { [Name in keyof S]: { row: object; new: object } };
 
-/** Of a client that was not told: every name is a table. */
+/** The schema of a client without a type argument, in which every table name is valid. */
 export type AnyTables = Record<string, { row: Record<string, unknown>; new: object }>;
 
 export type TableName<S> = keyof S & string;
 
-/** A text that can be SQL. Where the tables are known, a single word is none: it would be the name of a table. */
+/**
+ * A string that can be SQL. If the schema is known, a string without whitespace is excluded, because it would be a
+ * table name.
+ */
 export type SqlText<S, Text extends string> =
   string extends keyof S | Text ? Text : Text extends `${string}${' ' | '\n'}${string}` ? Text : never;

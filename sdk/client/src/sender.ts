@@ -1,6 +1,6 @@
-// Sends the writes of an outbox one after the other, in the order in which they were made, whatever their row or tab,
-// each with its idempotency key, so that it does not matter how often one is sent. A tab claims the first one for a
-// while; when the tab is gone, the claim ends by itself and another tab goes on.
+// Sends the writes of the outbox one at a time, in the order in which they were made, across all rows and tabs. Each
+// write has an idempotency key, so sending it twice is harmless. A tab claims the first write for a limited time. If
+// that tab closes, the claim expires and another tab continues.
 import { claims } from './auth.js';
 import type { Core } from './core.js';
 import { settled, type Database } from './database.js';
@@ -12,26 +12,32 @@ import { packed, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { keysOf } from './rows.js';
 import { rowRequest, writtenRow, type RowWrite } from './writes.js';
 
-/** Writes of one user that wait, and that are kept after they were refused. */
+/** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MOST = 1000;
-const CLAIM_MS = 5000; // of one write; that two tabs send it is no harm
+const CLAIM_MS = 5000; // how long a tab's claim on a write lasts; it is safe for two tabs to send the same write
 const LONGEST_PAUSE_MS = 5000;
 
-/** The columns that identify the row of an answer. */
+/** Returns the columns that identify the row in a response. */
 function keysOfAnswer({ results: [result] }: SqlResponse): string[] {
   const keys = result && 'schema' in result ? keysOf(result.schema) : [];
   return keys.length > 0 ? keys : ['_seq'];
 }
 
-/** Not what a proxy or a hotel's login page says in the server's place, unless it is too large for the way. */
+/**
+ * Returns true if the error is a permanent rejection by the server. Errors from a proxy or a captive portal do not
+ * count, except for 413 (request too large).
+ */
 const isForGood = ({ status, retryable, code }: KalamError) =>
   status >= 400 && status !== 401 && !retryable && (code !== 'HTTP_ERROR' || status === 413);
 
-/** The write of a row, with the statement that does it. */
+/** Returns a copy of `write` with a different row, and the statement that writes this row. */
 const withRow = (write: Stored, row: RowWrite): Stored =>
   ({ ...write, row, request: { ...write.request, ...rowRequest(row) } });
 
-/** Later writes of a row get its keys from the answer: the server has made them, or `_seq` is one of them. */
+/**
+ * Removes a committed write from the outbox. Later writes to the same row get their keys from the response, because the
+ * server generated the keys or `_seq` is one of them.
+ */
 async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlResponse): Promise<void> {
   const written = row && writtenRow(answer);
   const follows = ({ row: other }: Stored) => other !== undefined && (other.after === row!.id ||
@@ -43,7 +49,10 @@ async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlRespo
   })]);
 }
 
-/** Keeps it for the person who wrote it, with all that was changed since of a row that is not there. */
+/**
+ * Marks a write as rejected and retains it for its user. If it is an insert, later changes to the row are merged into
+ * it, and a later delete discards it. Returns the rejected write.
+ */
 async function refuse(outbox: Outbox, write: Stored, error: KalamError): Promise<Stored> {
   const { key, id, row } = write;
   const later = row?.kind === 'insert' ? outbox.all().filter((other) => other.row?.after === row.id) : [];
@@ -59,21 +68,27 @@ async function refuse(outbox: Outbox, write: Stored, error: KalamError): Promise
   return left;
 }
 
-/** The function sends all that waits, and resolves when nothing does. */
+/**
+ * Returns a function that sends all waiting writes. Its promise resolves when none is left, or immediately if sending
+ * is already in progress.
+ */
 export function createSender(
   { servers, tokens, run }: Pick<Core, 'servers' | 'tokens' | 'run'>, outbox: Outbox, database: Database,
   onConflict: QueueOptions['onConflict']): () => Promise<void> {
   const { callers } = outbox;
   const me = newKey();
   let isSending = false;
-  let isNew = false; // something was added meanwhile
+  let isNew = false; // a write was added since the last claim
   let wake = () => {};
   globalThis.addEventListener?.('online', () => wake());
 
-  /** The next write for this tab to send; `busy` while another one is at it. */
+  /**
+   * Claims the next write for this tab to send. Returns `busy` if another tab holds the claim, or undefined if there is
+   * no write.
+   */
   async function claim(): Promise<{ write: Stored; token: string } | 'busy' | undefined> {
     if (callers.size === 0 && !outbox.all().some((write) => !write.error)) {
-      return undefined; // and nobody has to log in
+      return undefined; // nothing to send, so do not request credentials
     }
     const token = await tokens.current();
     const owner = claims(token).sub ?? '';
@@ -89,13 +104,17 @@ export function createSender(
           return { write, token };
         }
       }
-      // The others were sent by a tab that has told nobody: the server repeats its answer.
+      // Another tab may have sent a write of this tab without announcing the response. Sending it again makes the
+      // server repeat that response.
       const write = outbox.all().find((one) => callers.has(one.key) && one.user === owner && !one.error);
       return write && { write, token };
     });
   }
 
-  /** Rows of a STREAM are for those who look now: it is sent at once, or not at all. */
+  /**
+   * Removes a write to a STREAM table from the queue. Such rows are transient, so the write is sent only if it is
+   * recent and its caller is still waiting.
+   */
   async function pass({ key, id, request, createdAt }: Stored): Promise<void> {
     outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])];
     database.write('streams', outbox.streams).catch(() => undefined);
@@ -107,13 +126,13 @@ export function createSender(
     outbox.tell([await sending.then((answer) => ({ key, answer }), (error) => ({ key, error: packed(error) }))]);
   }
 
-  /** Whether the server has answered for good. */
+  /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
   async function send({ write, token }: { write: Stored; token: string }): Promise<boolean> {
     try {
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'The row that it changes was never written', { status: 404 });
       }
-      // With this token and no other: by the next one somebody else may be logged in.
+      // Use exactly this token, because a renewed one could belong to a different user.
       const options = { token, idempotencyKey: write.key, repeatable: false };
       await finish(outbox, write, await post<SqlResponse>(servers, '/v1/api/sql', write.request, options));
     } catch (cause) {
@@ -139,7 +158,7 @@ export function createSender(
     let next: Awaited<ReturnType<typeof claim>>;
     for (let delayMs = 250; isNew || next;) {
       isNew = false;
-      next = await claim().catch(() => 'busy' as const); // without credentials nothing can be sent
+      next = await claim().catch(() => 'busy' as const); // without credentials nothing can be sent, so retry later
       if (typeof next === 'object' && (await send(next).catch(() => false))) {
         delayMs = 250;
       } else if (next) {

@@ -1,21 +1,24 @@
-// The addresses of a database. One is in use until it fails; then the next one, and after the last the first again.
+// The URLs of a database. The client uses one until it fails and then switches to the next, in a cycle.
 
 export interface Servers {
-  /** The address in use. */
+  /** The URL that is currently in use. */
   readonly url: string;
-  /** The first one given: what is kept on this device has its name, and is found again whichever is in use. */
+  /** The first configured URL. Data on the device is stored under this name, so it is found whichever URL is in use. */
   readonly name: string;
-  /** How many there are besides the one in use. */
+  /** The number of URLs other than the one in use. */
   readonly others: number;
-  /** Ends each address once the cluster was recovered, so that servers from before that refuse. */
+  /**
+   * A query string that is appended to every request after a cluster recovery, so that servers with older data reject
+   * the request.
+   */
   query: string;
-  /** This one has failed: the next one is in use now, unless another call has found that out before. */
+  /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
 }
 
 export function createServers(given: string | readonly string[]): Servers {
   const [name = '', ...others] = [given].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
-  // Each client has an order of its own, so that those of a server that has gone do not all come to the same one.
+  // Each client shuffles the fallback URLs, so that the clients of a failed server spread over the remaining ones.
   const all = [name, ...others.sort(() => Math.random() - 0.5)];
   let left = 0;
   const inUse = () => all[left % all.length]!;

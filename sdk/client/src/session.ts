@@ -9,20 +9,23 @@ import type { LogLevel, LogListener } from './log.js';
 type Hook<Name extends keyof SocketOptions> = (callback: SocketOptions[Name]) => void;
 
 export interface SessionCalls {
-  /** Exchanges a refresh token for new tokens, which are used from now on. */
+  /** Exchanges a refresh token for new tokens, which later requests use. */
   refreshToken(token: string): Promise<LoginResponse>;
-  /** Null before credentials were needed. */
+  /** Returns the type of the credentials, or null if none have been needed yet. */
   getAuthType(): AuthCredentials['type'] | null;
 
-  /** Opens the connection for live queries, unless `wsLazyConnect` leaves that to the first of them. */
+  /** Opens the connection for live queries if `wsLazyConnect` is false. Otherwise does nothing. */
   initialize(): Promise<void>;
-  /** Opens the connection for live queries, which they otherwise do themselves. Resolves when it is open. */
+  /**
+   * Opens the connection for live queries, and resolves when it is open. This is optional, because the first live query
+   * also opens it.
+   */
   connect(): Promise<void>;
-  /** Ends all live queries and the connection. Whatever is called next asks `authProvider`, and connects again. */
+  /** Ends all live queries and closes the connection. The next call invokes `authProvider` and connects again. */
   disconnect(): Promise<void>;
   /**
-   * Call it when somebody logs out: ends his session on the server with its cookies, and removes what is kept on this
-   * device. When the server cannot be reached, all that is here is gone before the promise is rejected.
+   * Logs the user out: ends the session on the server, and deletes its cookies and the user's data on this device. If
+   * the server is unreachable, the local data is still deleted and the promise rejects.
    */
   logout(): Promise<void>;
   shutdown(): Promise<void>;
@@ -30,15 +33,17 @@ export interface SessionCalls {
 
   isConnected(): boolean;
   isReconnecting(): boolean;
-  /** Since the connection was lost. */
+  /** Returns the number of connection attempts since the connection was lost. */
   getReconnectAttempts(): number;
   setAutoReconnect(enabled: boolean): void;
-  /** The first delay, which doubles with each attempt, and the longest. */
+  /**
+   * Sets the initial reconnect delay, which doubles with each attempt, and the maximum delay. Both are in milliseconds.
+   */
   setReconnectDelay(delayMs: number, maxDelayMs: number): void;
-  /** 0: for ever. */
+  /** Sets the maximum number of reconnect attempts. 0 means unlimited. */
   setMaxReconnectAttempts(count: number): void;
 
-  // In place of the options of the same name.
+  // Each of these methods replaces the option of the same name.
   onConnect: Hook<'onConnect'>;
   onDisconnect: Hook<'onDisconnect'>;
   onError: Hook<'onError'>;
@@ -49,11 +54,11 @@ export interface SessionCalls {
 }
 
 export interface SessionOptions extends CoreOptions {
-  /** True: the connection opens with the first live query; false: in `initialize()`. */
+  /** If true (the default), the first live query opens the connection. If false, `initialize()` opens it. */
   wsLazyConnect?: boolean;
 }
 
-/** `options` are those that the core reads. */
+/** Creates the session methods. `options` must be the object that the core reads, because the setters modify it. */
 export function createSessionCalls({ tokens, live, ...core }: Core, options: SessionOptions): SessionCalls {
   const { socket } = live;
   const set = <Name extends keyof SessionOptions>(name: Name) => (value: SessionOptions[Name]) =>
@@ -68,7 +73,7 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
     disconnect,
     logout: core.logout,
     shutdown: disconnect,
-    // Browsers that have no such symbol have no `await using` either.
+    // Browsers that lack this symbol do not support `await using` either.
     [Symbol.asyncDispose ?? 'asyncDispose' as never]: disconnect,
 
     isConnected: () => socket.state === 'open',

@@ -1,5 +1,5 @@
-// `createClient` for pages that count every kilobyte: queries and live queries with plain objects, and nothing besides.
-// What is built on `client[core]` works with it too.
+// `@kalamdb/client/small`: a minimal `createClient` for size-sensitive pages. It has only queries, and live queries
+// with plain objects. Packages that build on `client[core]` also work with it.
 import { core, createCore, type Core, type CoreOptions } from './core.js';
 import { KalamError } from './errors.js';
 import type { RequestOptions } from './http.js';
@@ -12,20 +12,26 @@ export { Auth } from './auth.js';
 export { KalamError };
 
 export interface SmallLiveOptions extends Omit<LiveQuery, 'sql'> {
-  /** The server has refused or ended the query. */
+  /** Called if the server rejects or ends the query. */
   onError?: (error: KalamError) => void;
 }
 
 export interface SmallClient {
   query(sql: string, params?: readonly unknown[], options?: Omit<RequestOptions, 'reason'>): Promise<SqlResponse>;
-  /** Calls back with all rows, now and after every change. Resolves to the function that ends it. */
+  /**
+   * Calls `callback` with all rows, initially and after every change. Resolves to a function that ends the query, or
+   * rejects with a `KalamError`.
+   */
   live<T = Record<string, unknown>>(
     sql: string, callback: (rows: readonly T[]) => void, options?: SmallLiveOptions): Promise<() => void>;
-  /** Ends all live queries and the connection. */
+  /** Ends all live queries and closes the connection. */
   disconnect(): void;
   readonly [core]: Core;
 }
 
+/**
+ * Creates a minimal client. Throws a `TypeError` unless the options have `url`, and either `auth` or `authProvider`.
+ */
 export function createClient(options: CoreOptions & PlainOptions): SmallClient {
   const server = createCore(options);
   return {

@@ -1,16 +1,16 @@
-// One WebSocket to the server, opened again whenever it is lost: at the next address, when there are several.
+// A WebSocket connection that reconnects whenever it is lost, to the next URL if there are several.
 //
-//          open()          token          auth_success
-//     idle ------> asking ------> joining -------------> open
-//                   ^  | failed      | refused, late       | lost
-//                   |  v             v                     |
-//                   +-------------- waiting <--------------+
+//          open()         token          auth_success
+//     idle ------> login ------> joining -------------> open
+//                   ^  | failed     | rejected, timeout   | lost
+//                   |  v            v                     |
+//                   +------------- waiting <--------------+
 //
-// A server that is about to stop, or is cut off, says so: the next connection then takes the place of this one once it
-// is open.
+// A server that is about to stop, or is cut off from its cluster, notifies the client. The client then opens a second
+// connection, which replaces the current one once it is authenticated.
 //
-// close(), and an error that repeating does not mend, lead from anywhere to idle. Each state has at most one timer,
-// which ends with it. A token that comes for an earlier connection is ignored: `current` counts them.
+// close() and permanent errors lead from any state to idle. Each state has at most one timer, which is canceled when
+// the state is left. `generation` counts the connections, so that a token that arrives for an earlier one is ignored.
 import { timeLeft, type Tokens } from './auth.js';
 import { KalamError, tell, unreadable } from './errors.js';
 import { encode } from './http.js';
@@ -32,47 +32,47 @@ const transitions: Record<SocketState, readonly SocketState[]> = {
 
 export interface ConnectionError {
   message: string;
-  /** The client goes on trying. */
+  /** True if the client will try to connect again. */
   recoverable: boolean;
 }
 export interface DisconnectReason {
   message: string;
-  /** That of the WebSocket. */
+  /** The WebSocket close code. */
   code?: number;
 }
 
-/** What applications may set; changes count from then on. */
+/** Connection options. They are read on each use, so later changes take effect. */
 export interface SocketOptions extends LogOptions {
-  /** 5000. How often the server is asked for a sign of life; 0: never. */
+  /** The interval between pings in milliseconds. The default is 5000, and 0 disables pings. */
   pingIntervalMs?: number;
-  /** Asks the server not to compress messages. */
+  /** Requests that the server not compress messages. */
   disableCompression?: boolean;
   onConnect?: () => void;
   onDisconnect?: (reason: DisconnectReason) => void;
   onError?: (error: ConnectionError) => void;
-  /** Each message from the server, as text. */
+  /** Called with the text of each message from the server. */
   onReceive?: (message: string) => void;
-  /** Each message to the server, as text. Tokens are left out. */
+  /** Called with the text of each message to the server. Tokens are omitted. */
   onSend?: (message: string) => void;
-  /** True. Whether a lost connection is opened again. */
+  /** Whether to reconnect after a lost connection. The default is true. */
   reconnect?: boolean;
-  /** 250. Before the second attempt; doubles with each. */
+  /** The initial reconnect delay in milliseconds, which doubles with each attempt. The default is 250. */
   reconnectDelayMs?: number;
-  /** 30000. The longest delay. */
+  /** The maximum reconnect delay in milliseconds. The default is 30000. */
   maxReconnectDelayMs?: number;
-  /** 0: for ever. */
+  /** The maximum number of reconnect attempts. The default is 0, which means unlimited. */
   maxReconnectAttempts?: number;
-  /** `tabs` of `@kalamdb/client/tabs`: one connection for all tabs. */
+  /** Pass `tabs` from `@kalamdb/client/tabs` to share one connection among all tabs. */
   share?: (create: SocketFactory) => SocketFactory;
 }
 
 export interface SocketEvents {
-  /** The server knows who we are: messages can be sent. */
+  /** Called when the connection is authenticated, so that messages can be sent. */
   opened(user: string): void;
   message(message: ServerMessage): void;
-  /** It was open, and will be opened again. */
+  /** Called when an open connection is lost and will be reopened. */
   lost(): void;
-  /** It will not be opened again by itself. */
+  /** Called when the connection has failed and will not be reopened automatically. */
   failed(error: KalamError): void;
 }
 
@@ -81,16 +81,16 @@ export type SocketFactory =
 
 export interface Socket {
   readonly state: SocketState;
-  /** Attempts since it was open last. */
+  /** The number of connection attempts since the socket was last open. */
   readonly attempts: number;
   open(): void;
   close(): void;
-  /** Only while open. */
+  /** Sends a message. The state must be `open`. */
   send(message: ClientMessage): void;
 }
 
-const PATIENCE = 6; // pings without an answer
-const JOIN_MS = 15_000; // the server's answer to an attempt
+const PATIENCE = 6; // ping intervals without a response before the connection is considered lost
+const JOIN_MS = 15_000; // timeout for connecting and authenticating
 const MINUTE = 60_000;
 
 export function createSocket(
@@ -100,23 +100,24 @@ export function createSocket(
   let state: SocketState = 'idle';
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
-  let next: Wire | undefined; // at another server, to take the place of `wire`
-  let dialledAt = 0; // `next`
+  let next: Wire | undefined; // a connection to another server, which will replace `wire`
+  let dialledAt = 0; // the time at which `next` was opened
   let current = 0;
   let attempts = 0;
   let token = '';
   let renewAt = 0;
-  let refusals = 0; // since a token was accepted
+  let refusals = 0; // authentication failures since a token was last accepted
   let wasAccepted = false;
   let openedAt = 0;
   let heardAt = 0;
-  let askedAt = 0; // for the first sign of life that has not come; 0: none
+  let askedAt = 0; // the time of the oldest ping that has no response, or 0
   let patience = mostPatience;
-  let url = ''; // of `wire`
+  let url = ''; // the URL that `wire` is connected to
 
-  /** How often every address was tried since one was open. */
+  /** Returns how many times all URLs have been tried since a connection was last open. */
   const rounds = () => Math.floor(attempts / (others + 1));
-  // Where there is another server, one that may be gone is not waited for so long, until all have been tried.
+  // With several servers the timeout starts shorter, so that failover is fast, and doubles each time all have been
+  // tried.
   const joinMs = () => (others ? Math.min(JOIN_MS, 3000 * 2 ** rounds()) : JOIN_MS);
 
   function enter(next: SocketState, afterMs?: number, then?: () => void): void {
@@ -155,7 +156,7 @@ export function createSocket(
       message(text) {
         if (made === next) {
           if (!text.includes('"auth_success"')) {
-            return; // a refusal, after which it is closed: the old one is still good
+            return; // authentication failed and the server will close this connection; the old one still works
           }
           next = undefined;
           drop();
@@ -166,7 +167,7 @@ export function createSocket(
         try {
           receive(text);
         } catch (cause) {
-          fail(unreadable(cause)); // reconnecting would only fetch the same message again
+          fail(unreadable(cause)); // reconnecting would only receive the same message again
         }
       },
       closed(message, code) {
@@ -180,7 +181,10 @@ export function createSocket(
     return made;
   }
 
-  /** Within that time, and not all clients at once. Asked again, it gives up on a server that is silent. */
+  /**
+   * Connects to the next server after a random delay within `withinMs`, so that clients do not all move at once. If
+   * called again while that server has not responded in time, tries the one after it.
+   */
   function move(withinMs: number): void {
     const mine = current;
     setTimeout(() => {
@@ -231,17 +235,18 @@ export function createSocket(
     tell(options.onConnect);
   }
 
-  // While open: asks for signs of life, and renews the token in time.
+  // Runs periodically while the connection is open. Sends pings, detects a dead connection, and renews the token before
+  // it expires.
   function tick(): void {
     const everyMs = options.pingIntervalMs ?? 5000;
     if (askedAt && Date.now() - askedAt > patience * everyMs) {
-      patience *= 2; // it may be busy with a slow query of ours, which the next connection starts again
+      patience *= 2; // the server may be busy with a slow query of this client, which the next connection restarts
       return leave('The server does not answer');
     }
     enter('open', everyMs || MINUTE / 2, tick);
     if (Date.now() > renewAt) {
       renewAt = Infinity;
-      // When this fails, the server ends the connection, and the next attempt asks again.
+      // If the renewal fails, the server closes the connection, and the reconnect requests a token again.
       const mine = current;
       tokens.fresh().then((next) => {
         if (mine === current) {
@@ -257,7 +262,7 @@ export function createSocket(
   }
 
   function authenticate(by: Wire): void {
-    const left = timeLeft(token); // below 0 our clock is wrong, and the server says when it is time
+    const left = timeLeft(token); // if negative, the local clock is wrong, so rely on the server to report expiry
     renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - MINUTE) : Infinity;
     by.send(JSON.stringify({ type: 'authenticate', method: 'jwt', token, moves: others > 0 }));
     tell(options.onSend, '{"type":"authenticate"}');
@@ -269,7 +274,8 @@ export function createSocket(
     wire!.send(text);
   }
 
-  // Credentials that were good once get more attempts: after a night's sleep they may be renewed only now.
+  // Handles an authentication failure by reconnecting or failing. Credentials that were accepted before get more
+  // attempts, because the application may only just be renewing them after the device has slept.
   function refuse(error: KalamError, moreAttempts: number): void {
     if (error.retryable || refusals++ < (wasAccepted ? 4 : moreAttempts)) {
       lose(error.message);
@@ -288,7 +294,8 @@ export function createSocket(
     const backoffMs = () =>
       Math.min(options.maxReconnectDelayMs ?? 30_000, (options.reconnectDelayMs ?? 250) * 2 ** rounds());
     if (wasOpen && Date.now() - openedAt > backoffMs()) {
-      attempts = 0; // a server that ends each connection at once is not asked more often for it
+      // Reset the backoff only if the connection lasted, so that a server that closes each one at once is not flooded.
+      attempts = 0;
     }
     drop();
     if (options.reconnect === false || attempts >= (options.maxReconnectAttempts || Infinity)) {
@@ -330,7 +337,8 @@ export function createSocket(
     attempts = refusals = 0;
   }
 
-  // The network is back, or the page is shown again: a connection that was silent meanwhile is not to be trusted.
+  // Called when the network returns or the page becomes visible. Reconnects immediately if the socket is waiting, or
+  // has received nothing for two ping intervals.
   function wake(): void {
     if (state === 'open' && Date.now() - heardAt > 2 * (options.pingIntervalMs || 5000)) {
       lose('The connection was silent', undefined, 0);

@@ -1,7 +1,10 @@
-// The SQL that is put together here: names of tables and columns, the SELECT of a table, and writes of single rows.
+// Builds SQL: quoted table and column names, the SELECT for a table, and single-row writes.
 import type { SqlRequest } from './messages.js';
 
-/** `chat.Messages` is `chat` and `messages`, `"Chat"` is `Chat`: as in SQL. */
+/**
+ * Splits a table name into its parts by SQL's rules: `chat.Messages` gives `chat` and `messages`, and `"Chat"` gives
+ * `Chat`. Throws a `TypeError` for an invalid name.
+ */
 export function tableParts(table: string): string[] {
   const parts = [...table.matchAll(/(?:^|\.)(?:"((?:[^"]|"")+)"|([\p{L}\d_$]+))/gu)];
   if (parts.length < 1 || parts.length > 2 || parts.map(([part]) => part).join('') !== table) {
@@ -14,24 +17,24 @@ export const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
 export const quoteTable = (table: string) => tableParts(table).map(quote).join('.');
 
 export interface TableQuery<Row = Record<string, unknown>> {
-  /** Columns and their values; null is NULL, and a list means any of its values. */
+  /** Equality conditions by column. Null matches NULL, and an array matches any of its values. */
   where?: { readonly [Column in keyof Row]?: unknown };
-  /** `created_at`, or `priority DESC, created_at`. */
+  /** The sort columns, such as `created_at` or `priority DESC, created_at`. */
   orderBy?: string;
-  /** Only the first rows in that order, so many. */
+  /** Selects this many rows from the start of the order. */
   limit?: number;
-  /** Only the last ones, so many. Without `orderBy`: the newest. */
+  /** Selects this many rows from the end of the order, or the newest rows if there is no `orderBy`. */
   last?: number;
 }
 
 export interface Select {
   sql: string;
   params: readonly unknown[];
-  /** Columns and their values, as those of `TableQuery`. */
+  /** Equality conditions by column, as in `TableQuery`. */
   where?: Readonly<Record<string, unknown>>;
-  /** So many rows at most. */
+  /** The maximum number of rows. */
   limit?: number;
-  /** The rows are to be shown the other way round. */
+  /** True if the rows must be displayed in the reverse of the statement's order. */
   reverse?: boolean;
 }
 
@@ -71,12 +74,15 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   return { sql, params, where, limit: most, reverse };
 }
 
-/** Whether a SELECT has these columns as the table has them. Another one of that name would be that of other rows. */
+/**
+ * Returns true if a SELECT returns these table columns under their own names. An expression with the same name does not
+ * count, because its values could identify other rows.
+ */
 export const selects = (sql: string, columns: readonly string[]): boolean => columns.length > 0 &&
   columns.every((name) => name === '_seq' ||
     new RegExp(`(select|distinct|[,.])\\s*(\\*|"?${name.replace(/\W/g, '\\$&')}"?)\\s*(,|from\\b)`, 'i').test(sql));
 
-/** Writes a new row, or the one with these `keys`. */
+/** Builds the statement that inserts a row, or that updates or deletes the row with these `keys`. */
 export function writeRow(
   kind: 'insert' | 'update' | 'remove', table: string, values: object, keys: object = {}): SqlRequest {
   const names = Object.keys(values).map(quote);

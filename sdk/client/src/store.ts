@@ -1,7 +1,7 @@
-// One live query as a store for user interfaces, with optimistic writes.
+// A watch: one live query as a store for user interfaces, with optimistic writes.
 //
-// It has a subscription from its first listener until a while after its last one, so that a component that is mounted
-// again, or another one with the same query, has the rows at once.
+// The subscription starts with the first listener and ends a few seconds after the last one is removed. A component
+// that is mounted again, or another component with the same query, therefore gets the rows immediately.
 import type { Tokens } from './auth.js';
 import { KalamError, tell, unreadable } from './errors.js';
 import { encode, newKey, type RequestOptions } from './http.js';
@@ -15,73 +15,79 @@ import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
-/** A row with two marks that are no columns: loops over its properties and JSON leave them out. */
+/** A row of a watch. Its two extra properties are not enumerable, so loops and JSON.stringify skip them. */
 export type Watched<T> = T & {
-  /** Stays as long as the row does, also while it gets its real primary key. */
+  /** A stable key for the row. It does not change when a new row receives its real primary key. */
   readonly $key: string;
-  /** It is being written: the server has not answered yet. */
+  /** True while the row has an optimistic write that the server has not confirmed. */
   readonly $pending: boolean;
 };
 
-/** Rows stay when the connection goes, and at an error unless it forbids them. `idle`: nothing was asked. */
+/**
+ * The state of a watch. `rows` is retained while reconnecting, and after an error unless the user may no longer read
+ * the table. The status is `idle` if the query is null.
+ */
 export type Snapshot<T> = { readonly rows: readonly Watched<T>[] } & (
   | { readonly status: 'idle' | 'loading' | 'live'; readonly error?: undefined; readonly asOf?: undefined }
-  /** `asOf`: when the rows were known to be up to date. */
+  /** `asOf` is the time at which the rows were last known to be current. */
   | { readonly status: 'reconnecting'; readonly error?: undefined; readonly asOf: Date }
   | { readonly status: 'error'; readonly error: KalamError; readonly asOf?: undefined }
 );
 
-/** A row of the watch, or its key. */
+/** Identifies a row to write: a row of the watch, or its key. */
 export type Target = string | number | { readonly $key: string };
 
 export interface Watch<T, New = Partial<T>> {
-  /** What is written to, when it is known. */
+  /** The table that `insert`, `update` and `remove` write to, if it is known. */
   readonly table?: string;
-  /** Calls back with the snapshot, now and whenever it changes. */
+  /**
+   * Calls `listener` with the snapshot, immediately and after every change. Returns a function that removes the
+   * listener.
+   */
   subscribe(listener: (snapshot: Snapshot<T>) => void): () => void;
-  /** The same object until something changes. */
+  /** Returns the current snapshot. The object stays the same until something changes. */
   getSnapshot(): Snapshot<T>;
-  /** The first one, also of a page that was rendered on a server. */
+  /** Returns the initial snapshot, for server-side rendering and hydration. */
   getServerSnapshot(): Snapshot<T>;
-  /** Resolves when there are rows, or an error. */
+  /** Resolves when the status is no longer `loading`. It also resolves after an error, and never rejects. */
   ready(): Promise<void>;
-  /** Loads the rows again, also after an error. Those that are there stay until then. */
+  /** Reloads the rows, which also recovers from an error. The current rows remain until the new ones arrive. */
   refetch(): void;
 
   // Each is seen at once, resolves to the row as it was written, and is taken back when the server refuses.
   insert(row: New): Promise<Watched<T>>;
-  /** Resolves to undefined when there is no such row any more. */
+  /** Updates a row optimistically, like `insert`. Resolves to undefined if the row no longer exists. */
   update(target: Target, changes: Partial<New>): Promise<Watched<T> | undefined>;
   remove(target: Target): Promise<Watched<T> | undefined>;
 }
 
-/** What `preload` gives: plain JSON, to be shown until the rows come. */
+/** The result of `preload`. It is plain JSON, and a watch displays it until the live rows arrive. */
 export interface Preloaded {
   readonly ack: SubscriptionAck;
   readonly rows: readonly Row[];
-  /** Where the live query goes on. */
+  /** The `_seq` from which the live query resumes. */
   readonly seq?: string;
 }
 
-/** Writes and rows that are kept on this device: see `offline.ts`. */
+/** The offline queue and row cache on this device. `offline.ts` implements it. */
 export interface Device {
   readonly writes: Writes;
-  /** Row writes that wait for the server, in order. */
+  /** Returns the single-row writes that are waiting for the server, in order. */
   waiting(): Promise<readonly RowWrite[]>;
-  /** The rows that a watch showed last. */
+  /** Returns the cached rows of a query, if any. */
   load(question: string): Promise<Kept | undefined>;
-  /** Without rows, those that were kept go. */
+  /** Caches the rows of a query, or deletes its cached rows if `rows` is undefined. */
   save(question: string, rows?: Kept): Promise<void>;
 }
 export interface Kept extends Preloaded {
-  /** When they were known to be up to date, in milliseconds since 1970. */
+  /** The time at which the rows were last known to be current, in milliseconds since 1970. */
   readonly at: number;
 }
 
 export interface WatchSource extends PlainOptions {
   readonly live: LiveSource;
   readonly tokens: Pick<Tokens, 'session' | 'me'>;
-  /** Of names without one. */
+  /** The default namespace for unqualified table names. */
   readonly namespace?: string;
   readonly device?: Device;
   run(statement: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
@@ -89,19 +95,21 @@ export interface WatchSource extends PlainOptions {
 
 export interface Question extends Select {
   cells?: boolean;
-  /** What is written to. */
+  /** The table that the watch writes to. */
   table?: string;
 }
 
-/** How long a subscription outlives its last listener. */
+/** How long a subscription continues after its last listener is removed. */
 const LINGER_MS = 5000;
-/** How often rows are kept on this device, while they change. */
+/** The interval at which changing rows are saved to the cache on this device. */
 const KEEP_MS = 1000;
 
-/** Those that have a subscription: with its rows they are found again, also when nobody else holds them. */
+/**
+ * Strong references to the watches that have a subscription, so that they can be reused even if no caller holds them.
+ */
 const running = new Set<unknown>();
 
-/** An acknowledgement for rows that are shown the other way round. */
+/** Returns a copy of the acknowledgement with its sort order reversed. */
 function turned(ack: SubscriptionAck): SubscriptionAck {
   const order = ack.order?.map((term) => ({ ...term, desc: !term.desc, nulls_first: !term.nulls_first }));
   return { ...ack, ...(order && { order }) };
@@ -118,13 +126,13 @@ export function createWatch<T>(
   const listeners = new Set<(snapshot: Snapshot<T>) => void>();
   let subscription: LiveSubscription | undefined;
   let lingering: ReturnType<typeof setTimeout> | undefined;
-  /** All rows come, whatever there is already. */
+  /** true if the next acknowledgement is followed by all rows, which replace the current ones */
   let isAnew = false;
-  /** What identifies a row in the table, as far as answers have told. */
+  /** the table's key columns, as learned from the responses to writes */
   let keys = ['id'];
-  /** The last write of each row that has no answer yet: the next one waits for it. */
+  /** the latest unconfirmed write of each row; the next write to that row waits for it */
   const unanswered = new Map<string, Promise<SqlResponse>>();
-  /** When the rows were known to be complete, unless they are now. */
+  /** the time at which the rows were last current; undefined while they are live */
   let asOf: Date | undefined;
   let ack: SubscriptionAck | undefined;
   let keeping: ReturnType<typeof setTimeout> | undefined;
@@ -157,7 +165,7 @@ export function createWatch<T>(
     }
   }
 
-  // ---- the subscription ----
+  // ---- subscription ----
 
   function empty(): void {
     rows = createRows(show);
@@ -165,7 +173,7 @@ export function createWatch<T>(
     asOf = undefined;
   }
 
-  /** After `disconnect` somebody else may be there, who may not see these rows. */
+  /** Clears the rows if the session has changed, because a different user may have logged in and must not see them. */
   function hideFromOthers(): void {
     if (session !== tokens.session) {
       session = tokens.session;
@@ -179,7 +187,7 @@ export function createWatch<T>(
   }
 
   function hear(event: LiveEvent): void {
-    if (session !== tokens.session && event.type !== 'error') { // another user has logged in, or none
+    if (session !== tokens.session && event.type !== 'error') { // the user has logged out or changed
       if (event.type === 'reconnecting') {
         hideFromOthers();
         refresh('loading');
@@ -195,7 +203,7 @@ export function createWatch<T>(
     if (event.type === 'error') {
       stop();
       hideFromOthers();
-      if (event.error.sqlstate === '42501') { // the table is closed to this user now
+      if (event.error.sqlstate === '42501') { // the user may no longer read the table
         empty();
         device?.save(name).catch(() => undefined);
       }
@@ -238,9 +246,9 @@ export function createWatch<T>(
     running.delete(watch);
   }
 
-  // ---- what is kept on this device ----
+  // ---- offline cache ----
 
-  /** Shows the rows that there were last, until others come, and the writes that wait. */
+  /** Shows the cached rows if none have arrived yet, and applies the writes that are waiting in the offline queue. */
   async function recall(): Promise<void> {
     const mine = overlay;
     const isEmpty = () => rows.schema.length === 0;
@@ -274,7 +282,7 @@ export function createWatch<T>(
   }
 
   function subscribe(listener: (snapshot: Snapshot<T>) => void): () => void {
-    const own = (now: Snapshot<T>) => listener(now); // the same function may listen twice
+    const own = (now: Snapshot<T>) => listener(now); // a wrapper, so that one function can be added twice
     clearTimeout(lingering);
     if (!subscription) {
       const isFirst = snapshot === first;
@@ -291,21 +299,24 @@ export function createWatch<T>(
           stop();
           unfollow?.();
           unfollow = undefined;
-          overlay = lay(); // what becomes of the writes is not told any more
+          overlay = lay(); // drop the optimistic writes, because their outcomes are no longer reported
         }, LINGER_MS);
         (lingering as { unref?(): void }).unref?.();
       }
     };
   }
 
-  // ---- writes ----
+  // ---- optimistic writes ----
 
   function began(write: RowWrite): void {
     overlay.begin(write);
     refresh();
   }
 
-  /** A write is laid over the rows at most until the live query has told of all that was there when it was answered. */
+  /**
+   * Handles the response to a write. The optimistic row is removed at the latest when the live query has delivered
+   * every change that was committed before the response.
+   */
   function ended(write: RowWrite, row?: Row | null): void {
     const isUntold = overlay.answer(write, row);
     refresh();
@@ -335,10 +346,14 @@ export function createWatch<T>(
     const id = newKey();
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 
-    /** By the row as it is shown, or as the answer to its last write has it. */
+    /**
+     * Builds the write. Its keys come from `row`, which is the displayed row or the response to the row's previous
+     * write.
+     */
     function describe(row: unknown = typeof shown === 'object' ? shown : { [names[0]!]: $key }): RowWrite {
       const known = kind === 'insert' ? [] : names.map((name) => [name, (row as Row)[name]]);
-      const after = known.every(([, value]) => String(value ?? 'NULL') !== 'NULL') ? undefined : $key; // cells, too
+      // the string comparison also detects NULL in a KalamCellValue
+      const after = known.every(([, value]) => String(value ?? 'NULL') !== 'NULL') ? undefined : $key;
       return {
         id, kind, table: table!, values, keys: after ? {} : Object.fromEntries(known), after, at: Date.now(),
         json_strings: true,
@@ -353,7 +368,7 @@ export function createWatch<T>(
       if (change.after) {
         throw new KalamError('NOT_FOUND', `There is no row with the key ${$key}`);
       }
-      return source.run(rowRequest(change), { idempotencyKey: id }); // with its key it may be sent again
+      return source.run(rowRequest(change), { idempotencyKey: id }); // the idempotency key makes retries safe
     }
 
     const change = describe();
@@ -366,7 +381,7 @@ export function createWatch<T>(
     });
     const { results: [answer] } = await sending;
     if (!answer || !('schema' in answer) || !answer.rows[0]) {
-      return undefined; // there is no such row any more
+      return undefined; // the row no longer exists
     }
     const { schema } = answer;
     const row = byColumn(schema, (cell) => cell)(answer.rows[0]);
@@ -389,7 +404,7 @@ export function createWatch<T>(
       });
     }),
     refetch() {
-      if (listeners.size > 0) { // else there is no rest to be had from it, and the next one begins anew
+      if (listeners.size > 0) { // without listeners nothing is reloaded; the next listener starts a new subscription
         stop();
         start();
         refresh(stale());

@@ -1,35 +1,37 @@
-// `@kalamdb/client/streams`: the address and the credentials of a durable stream (docs/streams.md), in the form that
-// the clients of the protocol take.
+// `@kalamdb/client/streams`: builds the URL and credentials of a durable stream (docs/guides/durable-streams.md), in
+// the form that clients of the Durable Streams protocol accept.
 import { core, type Core } from './core.js';
 
-/** The cell that gets the content of a stream when it is closed. */
+/** The table cell that receives the content of a stream when the stream is closed. */
 export interface StreamTarget {
-  /** `namespace.table` */
+  /** The table as `namespace.table`. */
   table: string;
   column: string;
-  /** The row's primary key. */
+  /** The value of the row's primary key. */
   key: string | number | bigint;
 }
 
 export interface StreamOptions {
-  /** At the server that is in use now. */
+  /** The stream's URL on the server that the client is currently using. */
   url: string;
-  /** Called before each request, so that a stream outlasts the token that it began with. */
+  /** `authorization` is called before each request, so that a stream continues after its first token expires. */
   headers: { authorization: () => Promise<string> };
 }
 
 /**
+ * Returns the URL and headers for a durable stream of the client's user:
+ *
  *     import { DurableStream, stream } from '@durable-streams/client';
- *     const answer = await stream(streamOptions(client, 'answers/17'));
+ *     const response = await stream(streamOptions(client, 'answers/17'));
  *     await DurableStream.create(streamOptions(client, { table: 'app.answers', column: 'body', key: 17 }));
  *
- * Throws a TypeError if a part of the path is empty, `.` or `..`.
+ * Throws a `TypeError` if a segment of the path is empty, `.` or `..`.
  */
 export function streamOptions(client: { readonly [core]: Core }, path: string | StreamTarget): StreamOptions {
   const { servers, tokens } = client[core];
   const parts = typeof path === 'string' ? path.split('/') : ['into', path.table, path.column, String(path.key)];
   if (parts.some((part) => /^\.{0,2}$/.test(part))) {
-    // A URL resolves dots, also encoded ones: the user's token would go to another route.
+    // URLs resolve dot segments, even percent-encoded ones, which would send the user's token to a different route.
     throw new TypeError(`No part of a stream's path may be empty, "." or "..": ${parts.join('/')}`);
   }
   return {

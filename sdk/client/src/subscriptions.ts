@@ -1,5 +1,6 @@
-// Live queries over one socket. Equal ones share a subscription on the wire; after a break each goes on from the
-// highest `_seq` that it was told. Who joins a subscription that has begun gets the rows that there are first.
+// Multiplexes live queries over one socket. Identical queries share a subscription on the server. After a reconnect,
+// each subscription resumes from the highest `_seq` that it has received. A listener that joins a running subscription
+// first receives the current rows.
 import type { Tokens } from './auth.js';
 import { KalamError, tell } from './errors.js';
 import { encode } from './http.js';
@@ -13,25 +14,25 @@ import { createSocket, type Socket, type SocketOptions } from './socket.js';
 interface Listener {
   id: string;
   hear(event: LiveEvent): void;
-  /** Joined later, and has not got the rows yet. */
+  /** True if the listener joined a running subscription and has not received the current rows yet. */
   isBehind: boolean;
   acknowledged(): void;
   refused(error: KalamError): void;
 }
 
 interface Shared {
-  /** That of its first listener. */
+  /** The subscription id on the server, which is the id of the first listener. */
   id: string;
-  /** What equal queries have in common. */
+  /** A string that is equal for queries that can share a subscription. */
   key: string;
   query: LiveQuery;
   listeners: Set<Listener>;
-  /** The last one. */
+  /** The most recent acknowledgement. */
   ack?: SubscriptionAck;
   lastSeq?: string;
-  /** For who joins later. */
+  /** The current rows, which are maintained for listeners that join later. */
   rows?: Rows<Row>;
-  /** Asked for anew: what comes before the next acknowledgement is of no use. */
+  /** True after the subscription was requested again. Messages are ignored until the next acknowledgement. */
   isRestarting?: boolean;
 }
 
@@ -39,18 +40,19 @@ type Told = SubscriptionAck | InitialDataBatch | Change;
 
 export interface Connection extends LiveSource {
   readonly socket: Socket;
-  /** Resolves when the connection is open. */
+  /** Opens the connection if necessary, and resolves when it is open. */
   connect(): Promise<void>;
-  /** Ends all subscriptions, and the connection. The next one connects again. */
+  /** Ends all subscriptions and closes the connection. The next subscription connects again. */
   close(): void;
   /**
-   * The login has changed: all subscriptions begin anew, on another connection. `isOther`: it is another user's, so
-   * listeners are told at once that there are no rows. Without `isLoggedIn` they wait for the next change.
+   * Restarts all subscriptions on a new connection after the login has changed. If `isOther` is true, the user is a
+   * different one, and listeners immediately receive an empty result. If `isLoggedIn` is false, the subscriptions wait
+   * for the next login.
    */
   restart(isOther: boolean, isLoggedIn: boolean): void;
 }
 
-/** The highest `_seq` of an event, or the one before. */
+/** Returns the highest `_seq` in an event, or `before` if that is higher. */
 function highestSeq(event: Told, before?: string): string | undefined {
   const { batch_control, rows = [], old_values = [] } = event as Partial<InitialDataBatch> & { old_values?: Row[] };
   return [batch_control?.last_seq_id, ...[...rows, ...old_values].map((row) => row._seq as string | null)]
@@ -65,7 +67,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
 
   const socket = (options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
     opened(user) {
-      if (user !== lastUser) { // whose rows are of no use to this one
+      if (user !== lastUser) { // the rows and positions of the previous user must not be reused
         all.forEach(forget);
       }
       lastUser = user;
@@ -84,8 +86,8 @@ export function createConnection(servers: Servers, options: SocketOptions, token
 
   function start({ id, query, ack, lastSeq }: Shared): void {
     const { sql, params, lastRows, batchSize } = query;
-    const from = lastSeq ?? (ack ? undefined : query.from); // the query's own is for its beginning
-    // The newest rows have to be one batch.
+    const from = lastSeq ?? (ack ? undefined : query.from); // the query's own `from` applies only to its first start
+    // The server must send all `lastRows` rows in a single batch.
     const batch_size = lastRows && lastRows > (batchSize ?? 1000) ? lastRows : batchSize;
     const options = { from, last_rows: from ? undefined : lastRows, batch_size };
     socket.send({ type: 'subscribe', subscription: { id, sql, params: params?.slice(), options } });
@@ -110,7 +112,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
   }
 
   function acknowledge(shared: Shared, message: SubscriptionAck): void {
-    // Without a place to resume from, everything comes anew.
+    // If there was no position to resume from, the server sends all rows again.
     const resync = message.resync || (shared.ack && !shared.lastSeq);
     shared.ack = message;
     if (resync) {
@@ -118,7 +120,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     }
     shared.isRestarting = message.resync && shared.query.lastRows !== undefined;
     if (shared.isRestarting) {
-      return start(shared); // all rows would follow, and only the newest were asked for
+      return start(shared); // a resync sends all rows, but the query requested only the newest
     }
     take(shared, resync ? { ...message, resync } : message);
   }
@@ -141,7 +143,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     tell(listener.hear, 'subscription_id' in event ? { ...event, subscription_id: listener.id } : event);
   }
 
-  /** Tells those who have joined later what there is. */
+  /** Sends the acknowledgement and the current rows to the listeners that joined later. */
   function catchUp({ listeners, ack, rows, lastSeq }: Shared): void {
     for (const listener of socket.state === 'open' && rows?.complete !== false ? listeners : []) {
       if (listener.isBehind) {
@@ -168,10 +170,13 @@ export function createConnection(servers: Servers, options: SocketOptions, token
 
   function endAll(error: KalamError): void {
     failSyncs(error);
-    [...all.values()].forEach((shared) => end(shared, error)); // listeners may begin new ones
+    [...all.values()].forEach((shared) => end(shared, error)); // iterate over a copy, because listeners may subscribe
   }
 
-  /** Resolves when the server has answered: on the next connection, if this one does not live so long. */
+  /**
+   * Sends a `sync` message and resolves when the server responds. If the connection is lost, the message is sent again
+   * on the next one.
+   */
   function ask(): Promise<void> {
     return new Promise((done, fail) => {
       const id = ++count;
@@ -205,7 +210,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
       listener.acknowledged = done;
       listener.refused = fail;
     });
-    ready.catch(() => undefined); // the listener is told as well
+    ready.catch(() => undefined); // avoids an unhandled rejection; the listener also receives the error
     shared.listeners.add(listener);
     if (listener.isBehind) {
       queueMicrotask(() => catchUp(shared));
@@ -238,7 +243,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     sync: async () => void (all.size > 0 && await ask()),
     restart(isOther, isLoggedIn) {
       socket.close();
-      const before = [...all.values()]; // listeners may begin new ones
+      const before = [...all.values()]; // a copy, because listeners may subscribe
       for (const shared of before) {
         forget(shared);
         shared.query = { ...shared.query, from: undefined };

@@ -1,22 +1,26 @@
-// One connection for all tabs in which the same user has opened the same server.
+// `@kalamdb/client/tabs`: shares one connection among all tabs that have the same user and the same server.
 //
-// The tabs queue for a lock. Who has it leads: it holds the socket, and carries the messages of the others, who speak
-// to it over a channel. When it is closed, the next one gets the lock and connects; the subscriptions of every tab then
-// go on from their last `_seq`, as after any break. Each tab holds a lock of its own as long as it lives, by which the
-// leader learns that it has gone.
+// The tabs queue for a Web Lock, and the tab that holds it is the leader. The leader owns the socket and relays the
+// messages of the other tabs, which reach it through a BroadcastChannel. When the leader closes, the next tab gets the
+// lock and connects, and the subscriptions of every tab resume from their last `_seq`. Each tab also holds a lock of
+// its own while it is open, through which the leader detects that it has closed.
 import { claims } from './auth.js';
 import { KalamError } from './errors.js';
 import type { ClientMessage, ServerMessage } from './messages.js';
 import type { Socket, SocketEvents, SocketFactory, SocketState } from './socket.js';
 
-/** What the leader tells. */
+/** A socket event that the leader relays to the tabs. */
 type Told =
   | { is: 'opened'; user: string }
   | { is: 'message'; message: ServerMessage }
   | { is: 'lost' }
   | { is: 'failed'; code: string; text: string };
 
-/** `told` is for one tab, or for all; `carry` from one for the leader, which answers nothing with its state. */
+/**
+ * A message on the channel. `told` is an event from the leader, for the tab `to` or for all tabs. `carry` is a message
+ * that the leader should send to the server. Without `carry`, the leader replies with `opened` if it is connected. Tabs
+ * can run different versions of the SDK, so the field names must not change.
+ */
 type Letter = { told: Told; to?: string } | { from: string; carry?: ClientMessage };
 
 interface Relay {
@@ -25,14 +29,16 @@ interface Relay {
   forget(tab: string): void;
 }
 
-/** One socket for many tabs: on the wire the ids of subscriptions begin with the tab's. */
+/**
+ * Multiplexes the tabs over one socket. Each subscription id that is sent to the server is prefixed with the tab's id.
+ */
 function createRelay(create: (events: SocketEvents) => Socket, tell: (told: Told, to?: string) => void): Relay {
   const subscriptions = new Set<string>();
   const syncs = new Map<number, { tab: string; id: number }>();
   let count = 0;
 
   const socket = create({
-    opened(user) { // also without a break before it, when the server has changed
+    opened(user) { // also called without a preceding `lost` when the client moves to another server
       subscriptions.clear();
       syncs.clear();
       tell({ is: 'opened', user });
@@ -60,7 +66,7 @@ function createRelay(create: (events: SocketEvents) => Socket, tell: (told: Told
     socket,
     carry(tab, message) {
       if (socket.state !== 'open') {
-        return; // the tab asks again when it is
+        return; // the tab sends its requests again when the socket opens
       }
       if (message.type === 'subscribe') {
         const id = `${tab} ${message.subscription!.id}`;
@@ -78,10 +84,12 @@ function createRelay(create: (events: SocketEvents) => Socket, tell: (told: Told
 }
 
 /**
+ * Shares one connection among all tabs of a browser. Pass it as the `share` option:
+ *
  *     const client = createClient({ url, authProvider, share: tabs });
  *
- * Where the browser has no locks or channels, each tab has a connection of its own. After another user has logged in,
- * call `disconnect()` in every tab.
+ * If the browser lacks Web Locks or BroadcastChannel, each tab uses its own connection. After a different user has
+ * logged in, call `disconnect()` in every tab.
  */
 export const tabs = (create: SocketFactory): SocketFactory => (servers, options, tokens, events) => {
   const locks = globalThis.navigator?.locks;
@@ -91,7 +99,7 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
   const me = Math.random().toString(36).slice(2);
   let state: SocketState = 'idle';
   let channel: BroadcastChannel | undefined;
-  let relay: Relay | undefined; // while this tab leads
+  let relay: Relay | undefined; // set while this tab is the leader
   let leave = () => {};
 
   function hear(told: Told): void {
@@ -120,12 +128,12 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
 
   function lead(name: string, user?: string): void {
     const known = new Set([me]);
-    tell({ is: 'lost' }); // of those who have followed another
+    tell({ is: 'lost' }); // all tabs have lost their connection through the previous leader
     relay = createRelay((relayed) => create(servers, options, tokens, {
       ...relayed,
       opened(now) {
         if (now !== (user ??= now)) {
-          leave(); // nobody else may see the rows of this one
+          leave(); // the user has changed, so leave the channel: the other tabs must not see this user's rows
         }
         relayed.opened(now);
       },
@@ -150,9 +158,9 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
     state = 'joining';
     const left = new Promise<void>((done) => (leave = done));
     const mayLeave = leave;
-    const token = await tokens.fresh().catch(() => me); // then this tab goes its own way
+    const token = await tokens.fresh().catch(() => me); // without a token, this tab uses a channel of its own
     if (leave !== mayLeave) {
-      return; // closed meanwhile
+      return; // the socket was closed in the meantime
     }
     const user = claims(token).sub;
     const name = `kalamdb ${servers.name} ${user ?? token}`;

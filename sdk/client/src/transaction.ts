@@ -1,4 +1,4 @@
-// Transactions that wait for the program between their statements.
+// Interactive transactions, which span several requests and are retried after a conflict.
 import type { Core } from './core.js';
 import { tell, type KalamError } from './errors.js';
 import { isAway, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
@@ -8,22 +8,28 @@ type Run = Core['run'];
 type Server = Pick<Core, 'namespace' | 'request'>;
 
 export interface TransactionOptions extends RequestOptions {
-  /** Called once it is committed, with the number by which `UNDO` takes it back; undefined: it kept no history. */
+  /**
+   * Called after the commit with the change id that `UNDO` accepts, or with undefined if the commit recorded no
+   * history.
+   */
   onCommit?: (changeId?: string) => void;
 }
 
 const ATTEMPTS = 5;
 
-/** Ends an attempt of which nothing was committed, and whose next one may succeed. */
+/** Thrown to end an attempt that committed nothing and can be retried. */
 class Again {
   constructor(readonly error: KalamError) {}
 }
 
-/** Statements go through `run`, one at a time in the order of the calls, and the end behind them. */
+/**
+ * Runs one attempt of a transaction. Statements are sent one at a time in the order of the calls to `run`, followed by
+ * COMMIT or ROLLBACK.
+ */
 async function attempt<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
-  let again: Again | undefined; // `work` may catch it
+  let again: Again | undefined; // recorded here because `work` may catch the error
   let ended = false;
 
   const run = (statements: SqlRequest, more?: PostOptions) => {
@@ -53,7 +59,8 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
     return answer;
   };
 
-  id = (await run({ sql: 'BEGIN' }, { repeatable: true })).transaction_id; // there may be too many at the moment
+  // BEGIN is retried, because the server may temporarily have too many open transactions.
+  id = (await run({ sql: 'BEGIN' }, { repeatable: true })).transaction_id;
   try {
     const result = await work(run);
     await last;
@@ -63,7 +70,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
     tell(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
     return result;
   } catch (error) {
-    if (!ended) { // the server would do it by itself, but later
+    if (!ended) { // roll back now instead of waiting for the server's timeout
       await end('ROLLBACK', { signal: undefined, repeatable: true }).catch(() => undefined);
     }
     throw again ?? error;

@@ -1,4 +1,4 @@
-// `@kalamdb/client/wasm` is there so that imports of it resolve. There is no WebAssembly.
+// `@kalamdb/client/wasm`: a stub that lets the imports of older applications resolve. The client uses no WebAssembly.
 
 function refuse(): never {
   throw new Error("There is no WebAssembly in this client: use `import { createClient } from '@kalamdb/client'`, " +
@@ -13,6 +13,6 @@ export class KalamClient {
   static anonymous = refuse;
 }
 
-/** Programs that load the module before they use it may go on doing so. */
+/** Does nothing. It exists for programs that initialize the WebAssembly module before they use the client. */
 export default async function init(): Promise<void> {}
 export const initSync = (): void => undefined;

@@ -1,4 +1,4 @@
-// `watch` and `preload`: live queries as stores, one for all who ask the same.
+// `watch` and `preload`: live queries as stores. Callers with the same query share one store.
 import { KalamError, tell } from './errors.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
@@ -12,30 +12,33 @@ export type { Preloaded, Snapshot, Target, Watch, Watched } from './store.js';
 export type { TableQuery } from './statements.js';
 
 export interface WatchOptions {
-  /** The table that is written to, where the SQL has several. */
+  /** The table to write to. Required for writes if the SQL names several tables. */
   table?: string;
-  /** Shown until the rows come. */
+  /** A result of `preload`, which is displayed until the live rows arrive. */
   initial?: Preloaded;
-  /** Rows have cells, as those of `live`, in place of plain values. */
+  /** If true, rows consist of `KalamCellValue` cells, as in `live`, instead of plain values. */
   cells?: boolean;
 }
 
-/** Values for `$1`, `$2` and so on in a SELECT, or which rows of a table. */
+/** The values for `$1`, `$2` and so on in a SELECT, or the filter, order and limit for a table. */
 export type WatchQuery = readonly unknown[] | TableQuery;
 
 export interface WatchCalls<S extends Tables<S> = AnyTables> {
   /**
+   * Returns a store with the current rows of a SELECT or a table. The same query returns the same store.
+   *
    *     client.watch('SELECT id, body FROM chat.messages WHERE room = $1', [room]);
    *     client.watch('chat.messages', { where: { room }, orderBy: 'created_at', last: 50 });
    *
-   * With null nothing is asked.
+   * If `source` is null, the watch is idle and sends nothing. Throws a `TypeError` if the table name or `query` is
+   * invalid. Errors from the server appear in the snapshot.
    */
   watch<T = Record<string, unknown>, Text extends string = string>(
     source: SqlText<S, Text> | null, query?: WatchQuery, options?: WatchOptions): Watch<T>;
   watch<Name extends TableName<S>>(
     table: Name, query?: TableQuery<S[Name]['row']>, options?: WatchOptions,
   ): Watch<S[Name]['row'], S[Name]['new']>;
-  /** The rows that there are now, for `initial`. */
+  /** Fetches the current rows of a query once, for the `initial` option of a watch. Rejects with a `KalamError`. */
   preload(source: string, query?: WatchQuery): Promise<Preloaded>;
 }
 
@@ -59,7 +62,7 @@ const idle: Watch<never> = {
   remove: refuse,
 };
 
-/** A name is a table; everything else has spaces. */
+/** Builds the description of a watch. A `source` without whitespace is a table name, and any other is SQL. */
 function toQuestion(source: string, query: WatchQuery = [], table?: string): Question {
   const isList = Array.isArray(query);
   if (!/\s/.test(source.trim())) {
@@ -79,7 +82,8 @@ export function createWatches<S extends Tables<S> = AnyTables>(
   const stores = new Map<string, WeakRef<Watch<never>>>();
   const unused = new FinalizationRegistry((key: string) => stores.get(key)?.deref() ?? stores.delete(key));
 
-  // A watch with a subscription hears of another user from that, and is loading. The others have ended, or failed.
+  // After a user change, a watch with a subscription resets itself and is already loading. The others have stopped or
+  // failed, and are refetched here.
   onUser?.(() => stores.forEach((held) => {
     const store = held.deref();
     if (store && store.getSnapshot().status !== 'loading') {

@@ -1,8 +1,9 @@
-// One WebSocket as long as it lives: text out, text in, in order, whether it came zipped or not.
+// A single WebSocket connection that sends and receives text. Compressed messages are decompressed, and all messages
+// are delivered in order.
 
 export interface Wire {
   send(text: string): void;
-  /** No event comes after this call. */
+  /** Closes the connection. No event is delivered after this call. */
   close(): void;
 }
 
@@ -15,10 +16,10 @@ export interface WireEvents {
 const unzip = (data: ArrayBuffer): Promise<string> =>
   new Response(new Blob([data]).stream().pipeThrough(new DecompressionStream('gzip'))).text();
 
-/** `url` ends with ? or &. */
+/** Opens a connection. `url` must end with `?` or `&`, because a query parameter is appended. */
 export function openWire(url: string, compressed: boolean, events: WireEvents): Wire {
   let socket: WebSocket | undefined;
-  let unread: Promise<void> | undefined; // messages being unzipped, and those behind them
+  let unread: Promise<void> | undefined; // the chain of messages that are being decompressed or are waiting for one
   let isClosed = false;
 
   function close(): void {

@@ -1,48 +1,60 @@
-// Writes of single rows, as all watches of their table show them until the server has told of them.
+// Single-row writes, and their distribution to all watches of the table, which show them optimistically.
 import type { Row, SqlRequest, SqlResponse } from './messages.js';
 import { tableParts, writeRow } from './statements.js';
 import { byColumn } from './values/columns.js';
 
-/** One row that is written. */
+/** A write of a single row. */
 export interface RowWrite {
-  /** Its idempotency key. A row whose primary key the server makes has it as `$key`. */
+  /** The write's idempotency key. It is also the `$key` of an inserted row whose primary key the server generates. */
   readonly id: string;
   readonly kind: 'insert' | 'update' | 'remove';
   readonly table: string;
-  /** Columns as they were given. */
+  /** The values to write, by column, as the caller passed them. */
   readonly values: Readonly<Record<string, unknown>>;
-  /** The columns that identify an existing row. */
+  /** The key columns and values that identify an existing row. */
   readonly keys: Readonly<Record<string, unknown>>;
-  /** As in `SqlRequest`: strings for JSON columns are values. Writes that older versions have queued may lack it. */
+  /**
+   * If true, strings for JSON columns are values and not JSON text, as in `SqlRequest`. Writes that older versions have
+   * queued may lack it.
+   */
   readonly json_strings?: boolean;
-  /** The insert that makes the row, when its answer is needed to know them. */
+  /** The id of the insert that creates the row, if `keys` will only be known from that insert's response. */
   readonly after?: string;
-  /** When it was made, in milliseconds since 1970. */
+  /** The time at which the write was made, in milliseconds since 1970. */
   readonly at: number;
 }
 
 export interface WriteListener {
   began(write: RowWrite): void;
-  /** `row` as the server has it; null when nothing was written, undefined when it did not say. */
+  /**
+   * Called when a write has finished. `row` is the stored row, null if nothing was written, or undefined if the
+   * response has no row data.
+   */
   ended(write: RowWrite, row?: Row | null): void;
 }
 
 export interface Writes extends WriteListener {
-  /** Tells of a write that is sent at once. */
+  /** Runs `send` for a write that is not queued, and notifies the table's listeners before and after. */
   during(write: RowWrite, send: () => Promise<SqlResponse>): Promise<SqlResponse>;
-  /** The same for all ways to write it. */
+  /** Returns the normalized `namespace.table`, which is equal for all spellings of a table name. */
   nameOf(table: string): string;
-  /** Hears of the writes to one table. */
+  /** Adds a listener for the writes to one table. Returns a function that removes the listener. */
   follow(table: string, listener: WriteListener): () => void;
 }
 
-/** `returns`: it asks for the row, which takes the right to read it. */
+/**
+ * Builds the request for a write. If `returns` is true, it adds `RETURNING *`, which requires permission to read the
+ * row.
+ */
 export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite, returns = true): SqlRequest => {
   const { sql, params } = writeRow(kind, table, values, keys);
   return { sql: returns ? `${sql} RETURNING *` : sql, params, json_strings };
 };
 
-/** The row of an answer to such a request. */
+/**
+ * Returns the row from the response to a `rowRequest`: null if no row was written, or undefined if the request had no
+ * RETURNING.
+ */
 export function writtenRow({ results: [result] }: SqlResponse): Row | null | undefined {
   return !result || !('schema' in result) ? undefined
     : result.rows[0] ? byColumn(result.schema, (cell) => cell)(result.rows[0]) : null;
@@ -54,7 +66,7 @@ export function createWrites(namespace = 'default'): Writes {
     try {
       return [namespace, ...tableParts(table)].slice(-2).join('.');
     } catch {
-      return table; // of a SELECT that the server will refuse
+      return table; // the name was extracted from a SELECT that the server will reject
     }
   }
   const others = (table: string) => [...listeners].filter(([, name]) => name === nameOf(table));

@@ -1,20 +1,26 @@
-// `createConsumerClient`: a client that can also work on topics.
+// `createConsumerClient`: a client with additional methods for consuming topics.
 import { core, createClient, type Client, type ClientOptions, type TopicAckResponse } from '@kalamdb/client';
 import { consumeBatch, consumerName, createConsumer, type ConsumerHandle, type ConsumerRequest } from './consumer.js';
 import type { ConsumeRequest, ConsumeResponse } from './messages.js';
 
 export interface ConsumerClient extends Client {
-  /** The client without topics. */
+  /** The underlying client, without the topic methods. */
   readonly baseClient: Client;
-  /** What there is, at most `batch_size` messages. They are held for this client until it acknowledges them. */
+  /**
+   * Fetches up to `batch_size` available messages. They are leased to this client until it acknowledges them or the
+   * lease expires.
+   */
   consumeBatch<T = Record<string, unknown>>(request: ConsumeRequest): Promise<ConsumeResponse<T>>;
-  /** Acknowledges what `consumeBatch` got of a partition, up to and with that offset. */
+  /** Acknowledges the messages that `consumeBatch` returned for a partition, up to and including `uptoOffset`. */
   ack(topic: string, groupId: string, partitionId: number, uptoOffset: number): Promise<TopicAckResponse>;
-  /** Calls a function for each message; `runConsumer` does so through failures. */
+  /**
+   * Creates a consumer that calls a handler for each message, and stops at the first failure. `runConsumer` adds
+   * retries.
+   */
   consumer<T = Record<string, unknown>>(request: ConsumerRequest<T>): ConsumerHandle<T>;
 }
 
-/** The older way to write `createConsumerClient(options)`. */
+/** The class form of `createConsumerClient(options)`, for older applications. */
 export class KalamConsumerClient {
   constructor(options: ClientOptions) {
     return createConsumerClient(options);
@@ -22,7 +28,7 @@ export class KalamConsumerClient {
 }
 export interface KalamConsumerClient extends ConsumerClient {}
 
-/** For accounts with the role service, dba or system. */
+/** Creates a client that can consume topics. The account needs the role `service`, `dba` or `system`. */
 export function createConsumerClient(options: ClientOptions): ConsumerClient {
   const baseClient = createClient(options);
   const consumer_id = consumerName();

@@ -1,5 +1,5 @@
-// The loop of a worker: gets messages, hands them to its function, several at a time and in order by key, and
-// acknowledges each by itself. What it holds and does not begin, it gives back.
+// The loop of a worker. It fetches messages and passes them to the handler concurrently, but in order for each key.
+// Each message is acknowledged individually. When the loop stops, it releases the messages that it has not started.
 import {
   core, type Client, type ConsumeResponse as Answer, type KalamError, type SqlStatement, type TopicRenewResponse,
 } from '@kalamdb/client';
@@ -9,29 +9,34 @@ import { insist } from './retry.js';
 import { createTransaction, type Transaction } from './sql.js';
 
 export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeRequest {
-  /** Acknowledge a message when the function's promise has resolved. Otherwise the function does. */
+  /**
+   * If true, a message is acknowledged when the handler's promise resolves. Otherwise the handler must acknowledge it.
+   */
   auto_ack?: boolean;
   /**
-   * So many messages at a time; those of one key stay in order. When it is not given there is one at a time, and its
-   * `ack` is for all that came before it too.
+   * The number of messages that are processed concurrently. Messages with the same key stay in order. If omitted,
+   * messages are processed one at a time, and `ack` also acknowledges all earlier messages of the partition.
    */
   concurrency?: number;
-  /** The older name of `concurrency`. */
+  /** The legacy name of `concurrency`. */
   concurrency_per_partition?: number;
-  /** What stays in order, in place of the row's key: `(m) => m.payload.room`. */
+  /**
+   * Returns the key by which messages stay in order, such as `(m) => m.payload.room`. The default is the user and the
+   * row's key.
+   */
   order_by?: (message: ConsumeMessage<T>) => unknown;
 }
 
 export interface ConsumeContext<T = Record<string, unknown>> {
   readonly user: string;
   readonly message: ConsumeMessage<T>;
-  /** The group does not get the message again. */
+  /** Acknowledges the message, so that the group does not receive it again. */
   ack(): Promise<void>;
-  /** Gives the message back, to be handed out again after a time; `reason` is for who looks after the group. */
+  /** Releases the message for redelivery after `delaySeconds`. `reason` is recorded for the group's operators. */
   nack(delaySeconds?: number, reason?: unknown): Promise<void>;
   /**
-   * Acknowledges the message in one transaction with the statements that `work` adds: all of it happens, once, or
-   * nothing. Resolves when it has happened, be it by another worker.
+   * Acknowledges the message in one transaction with the statements that `work` adds, so that they take effect exactly
+   * once. Also resolves if the message was already acknowledged, for example by another worker.
    */
   once(work: (tx: Transaction) => void | Promise<void>): Promise<void>;
 }
@@ -39,15 +44,18 @@ export interface ConsumeContext<T = Record<string, unknown>> {
 export type ConsumerHandler<T = Record<string, unknown>> = (context: ConsumeContext<T>) => void | Promise<void>;
 
 export interface ConsumerHandle<T = Record<string, unknown>> {
-  /** Resolves after `stop()`, when what was begun is done; rejects when the function or the server fails. */
+  /**
+   * Processes messages. Resolves after `stop()`, once the running handlers have finished. Rejects if the handler or a
+   * request fails.
+   */
   run(handler: ConsumerHandler<T>, hooks?: { onBatchSuccess?(): void }): Promise<void>;
   stop(): void;
 }
 
-/** A consumer's name in its group: messages are held for it alone. */
+/** Returns a random consumer name. The server leases each message of a group to one such name. */
 export const consumerName = () => `${Date.now().toString(36)}-${Math.random().toString(36).slice(2)}`;
 
-/** A request that may arrive twice: where there are several servers, it goes on to the next one. */
+/** Sends an idempotent topic request. If there are several servers, a failed request is retried on the next one. */
 const ask = <T>(client: Client, what: string, body: object, signal?: AbortSignal) =>
   client[core].request<T>(`/v1/api/topics/${what}`, body, { signal, repeatable: client[core].servers.others > 0 });
 
@@ -65,14 +73,15 @@ const quoteName = (text: string) => `"${text.replaceAll('"', '""')}"`;
 const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
 const ACKNOWLEDGED = '55000';
 
-// `Statement 2 failed` is about the first one that `work` has added.
+// Adjusts `Statement N failed` in an error, so that N counts only the statements that `work` added and not the ACK
+// before them.
 function countFromWork(error: Error): Error {
   const count = (text = '') =>
     text.replace(/Statement (\d+) failed: /, (_, n) => n > 1 ? `Statement ${n - 1} failed: ` : '');
   return Object.assign(error, { message: count(error.message), stack: count(error.stack) });
 }
 
-// Anything can be thrown, also what has no text.
+// Returns a description of a thrown value, or undefined if the value cannot be converted to a string.
 function textOf(error: unknown): string | undefined {
   try {
     return error instanceof Error || typeof error !== 'object' ? String(error) : JSON.stringify(error);
@@ -83,13 +92,13 @@ function textOf(error: unknown): string | undefined {
 
 interface Holder {
   client: Client;
-  /** Its name in the group. */
+  /** The consumer's name in its group. */
   consumer: string;
-  /** Each message is acknowledged by itself. */
+  /** True if each message is acknowledged individually, and false if acknowledgements are cumulative. */
   alone: boolean;
-  /** Nobody waits for an acknowledgement for long any more. */
+  /** Aborted when the worker stops, after which acknowledgements are retried only briefly. */
   stopped: AbortSignal;
-  /** The message is acknowledged, or given back. */
+  /** Called when a message has been acknowledged or released. */
   settled(context: object): void;
 }
 
@@ -107,10 +116,12 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
     async nack(delay_seconds = 0, why?: unknown) {
       settled(context);
       const reason = why === undefined ? undefined : textOf(why);
-      await tell('nack', { offset, delay_seconds, reason }).catch(() => undefined); // the lease ends by itself
+      // A failure is ignored, because the lease expires anyway.
+      await tell('nack', { offset, delay_seconds, reason }).catch(() => undefined);
     },
     async once(work) {
-      // The acknowledgement comes first: when an answer got lost and all is sent again, that is what says so.
+      // The ACK comes first. If a response is lost and the transaction is sent again, the ACK's error shows that it has
+      // already committed.
       const statements: SqlStatement[] = [{
         sql: `ACK ${topic.split('.').map(quoteName).join('.')} GROUP $1 CONSUMER ${quote(consumer)}
           PARTITION ${partition_id} OFFSET ${offset}`,
@@ -128,9 +139,14 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
   return context;
 }
 
-/** A worker takes no more ahead than it does in this time: others may have nothing to do. */
+/**
+ * A worker prefetches at most as many messages as it can process in this time, so that other workers are not left idle.
+ */
 const AHEAD_MS = 5000;
-/** The first renewal of leases: before the shortest can end. Then the server has said how long they last. */
+/**
+ * The delay before the first lease renewal, which is shorter than any lease. Later delays use the lease duration that
+ * the server reports.
+ */
 const RENEW_MS = 300;
 
 export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): ConsumerHandle<T> {
@@ -139,16 +155,16 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
   const concurrency = given ?? 1;
   const { order_by = ({ user, key, offset }) => key === undefined ? offset : JSON.stringify([user, key]) } = request;
   const consumer = consumerName();
-  const stopped = new AbortController(); // by stop()
-  const stopping = new AbortController(); // by that, or a failure
+  const stopped = new AbortController(); // aborted by stop()
+  const stopping = new AbortController(); // aborted by stop() or by a failure
   const { signal } = stopping;
 
   async function run(handler: ConsumerHandler<T>, hooks?: { onBatchSuccess?(): void }): Promise<void> {
     let waiting: ConsumeContext<T>[] = [];
-    const held = new Set<ConsumeContext<T>>(); // those that wait, and those that are worked on
+    const held = new Set<ConsumeContext<T>>(); // leased messages, both waiting and in progress
     let renewal: ReturnType<typeof setTimeout> | undefined;
     let renewMs = RENEW_MS;
-    const busy = new Set<unknown>(); // what must stay in order and is worked on
+    const busy = new Set<unknown>(); // the ordering keys of the messages in progress
     let ahead = 1;
     let failure: { error: unknown } | undefined;
     let wake = () => {};
@@ -163,8 +179,8 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
       settled: (context) => void held.delete(context as ConsumeContext<T>),
     };
 
-    // Leases end after a time, and messages may wait here for longer, or take longer: they are renewed while this
-    // process lives. What somebody else has got all the same is not begun.
+    // Renews the leases of all held messages, because waiting and processing can take longer than a lease. A waiting
+    // message whose lease was lost anyway is dropped without being processed.
     async function renew(): Promise<void> {
       const messages = [...held].map(({ message: { partition_id, offset } }) => ({ partition_id, offset }));
       const { topic: topic_id, group_id } = request;

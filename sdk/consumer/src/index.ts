@@ -1,3 +1,4 @@
+// The public API of `@kalamdb/consumer`.
 export { Auth, KalamError, type AuthCredentials, type AuthProvider, type ClientOptions } from '@kalamdb/client';
 export { createConsumerClient, KalamConsumerClient, KalamConsumerClient as default, type ConsumerClient }
   from './client.js';

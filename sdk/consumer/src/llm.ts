@@ -1,4 +1,4 @@
-// Language models: what a worker asks, and an adapter for those of LangChain.
+// The interface through which a worker calls a language model, and an adapter for LangChain models.
 
 export interface LLMMessage {
   role: 'system' | 'user' | 'assistant';
@@ -6,10 +6,10 @@ export interface LLMMessage {
 }
 export interface LLMInput {
   messages?: LLMMessage[];
-  /** Comes after `messages`, from the user. */
+  /** A user message that is appended to `messages`. */
   prompt?: string;
   systemPrompt?: string;
-  /** Of the message that is worked on. */
+  /** The `runKey` of the topic message that is being processed. */
   runKey?: string;
   change?: unknown;
 }
@@ -17,10 +17,10 @@ export interface LLMAdapter {
   complete(input: LLMInput): Promise<string>;
   stream?(input: LLMInput): AsyncIterable<string>;
 }
-/** The model of a worker, which already knows its system prompt. */
+/** A worker's model. It adds the worker's system prompt to every input. */
 export interface LLM {
   complete(input: string | LLMInput): Promise<string>;
-  /** The answer in pieces; in one piece when the model has no stream. */
+  /** Yields the response in chunks, or as a single chunk if the model does not support streaming. */
   stream(input: string | LLMInput): AsyncIterable<string>;
 }
 
@@ -50,7 +50,7 @@ function textOf(answer: Answer): string {
   return typeof content === 'string' ? content : content.map((part) => part.text ?? '').join('');
 }
 
-/** A chat model of LangChain as `llm` of a worker. */
+/** Adapts a LangChain chat model for the `llm` option of a worker. */
 export function createLangChainAdapter(model: LangChainModel): LLMAdapter {
   const tuples = ({ systemPrompt, messages = [], prompt }: LLMInput): [string, string][] => [
     ...(systemPrompt ? [['system', systemPrompt] as [string, string]] : []),

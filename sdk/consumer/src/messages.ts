@@ -1,20 +1,22 @@
-// Messages of topics: what comes over the wire, and what a worker gets of it.
+// Topic messages: the types that a worker receives, and their conversion from the wire format.
 import { plainValue, type DataType, type TopicMessage } from '@kalamdb/client';
 
-/** Where a group begins that is new; later it goes on where it was. */
+/** The position at which a new group starts. An existing group continues from its stored position. */
 export type ConsumeStart = 'latest' | 'earliest' | number | { offset: number } | { Offset: number };
 
 export interface ConsumeRequest {
-  /** `namespace.topic` */
+  /** The topic as `namespace.topic`. */
   topic: string;
   group_id: string;
-  /** `latest` when it is not given: what comes after the group's first request. */
+  /**
+   * The start position of a new group. The default is `latest`, which selects messages after the group's first request.
+   */
   start?: ConsumeStart;
-  /** The most messages of one answer: 10 when it is not given. */
+  /** The maximum number of messages in one response. The default is 10. */
   batch_size?: number;
-  /** One partition alone. Without it messages come from all of them. */
+  /** Consumes only this partition. By default, messages come from all partitions. */
   partition_id?: number;
-  /** How long the server waits for a message, at most 20; 0 answers at once. */
+  /** How long the server waits for a message, in seconds. The maximum is 20, and 0 returns immediately. */
   timeout_seconds?: number;
 }
 
@@ -22,25 +24,29 @@ export interface ConsumeMessage<T = Record<string, unknown>> {
   topic: string;
   group_id: string;
   partition_id: number;
-  /** Its place in the partition: 0, 1, 2 … */
+  /** The zero-based position of the message in its partition. */
   offset: number;
-  /** The row's primary key as text, or the key that it was published with. */
+  /** The row's primary key as a string, or the key that the message was published with. */
   key?: string;
   op: 'Insert' | 'Update' | 'Delete' | 'Publish';
   timestamp_ms: number;
-  /** Whose row it is. */
+  /** The user who owns the row. */
   user: string;
-  /** The row, with values as a query gives them; or what was published, parsed when it is JSON. */
+  /**
+   * The row, with the same value types as in a query result. For a published message, its content, which is parsed if
+   * it is JSON.
+   */
   payload: T;
-  /** The same as `payload`. */
+  /** An alias of `payload`. */
   value: T;
-  /** 1 for the first time that the group gets it. */
+  /** The number of times that the message has been delivered to the group, starting at 1. */
   delivery_count: number;
 }
 
 /**
- * The payload of a message from a standing query: the columns that it selects, and its name. `op` is `Insert` when the
- * row has entered the answer, `Update` when it has changed there, and `Delete` when it has left.
+ * The payload of a message from a standing query: the selected columns, and the query's name in `_query`. `op` is
+ * `Insert` if the row has entered the query's result, `Update` if it has changed, and `Delete` if it has left the
+ * result.
  *
  *     runConsumer<QueryRow<{ id: string; title: string }>>({ topic: 'app.due', … });
  */
@@ -71,7 +77,9 @@ interface Row {
   _changes?: Record<string, Record<string, unknown>>;
 }
 
-/** Gives a row the values that a query would, also in `_changes`. */
+/**
+ * Converts a row's values in place to the types that a query returns, including the old and new values in `_changes`.
+ */
 function convert(row: Row, types: Record<string, DataType>): void {
   for (const [name, type] of Object.entries(types)) {
     for (const [values, key] of [[row, name], [row._changes?.[name], 'old'], [row._changes?.[name], 'new']] as const) {

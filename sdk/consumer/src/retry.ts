@@ -1,14 +1,17 @@
-// When and how often something is tried again.
+// Retry policies and exponential backoff.
 import type { KalamError } from '@kalamdb/client';
 
 export interface RetryPolicy {
-  /** Tries in all. */
+  /** The total number of attempts, including the first. */
   maxAttempts?: number;
-  /** The pause after the first try; each later one is `multiplier` times as long, up to `maxBackoffMs`. */
+  /**
+   * The delay after the first attempt in milliseconds; the default is 300. Each later delay is `multiplier` (default 2)
+   * times as long, up to `maxBackoffMs` (default 5000).
+   */
   initialBackoffMs?: number;
   maxBackoffMs?: number;
   multiplier?: number;
-  /** How much of a pause is left to chance: 0 to 1. */
+  /** The largest fraction by which a delay is randomly shortened, from 0 to 1. */
   jitterRatio?: number;
   shouldRetry?(error: unknown, attempt: number): boolean;
 }
@@ -18,7 +21,7 @@ export function backoffMs(policy: RetryPolicy, attempt: number): number {
   return Math.min(maxBackoffMs, initialBackoffMs * multiplier ** (attempt - 1)) * (1 - jitterRatio * Math.random());
 }
 
-/** Ends early when the signal comes. */
+/** Resolves after `ms` milliseconds, or earlier if the signal is aborted. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((done) => {
     const end = () => {
@@ -34,16 +37,22 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-/** The server, or the way to it, has no time for anybody now. Others have errors with a `status` too. */
+/**
+ * Returns true if the server is unreachable or temporarily unavailable. The name is checked because errors of other
+ * libraries can also have a `status`.
+ */
 export function isAway(error: unknown): boolean {
   const { name, code, status } = Object(error) as Partial<KalamError>;
   return name === 'KalamError' && (code === 'NETWORK' || [502, 503, 504, 507].includes(status!));
 }
 
 const TRIES = 9;
-const TRIES_WHILE_AWAY = 130; // some ten minutes: it may start anew with much to read
+const TRIES_WHILE_AWAY = 130; // about ten minutes, because a restart with much data can take that long
 
-/** A request that may arrive twice: sent again a few times; while the server is away, until `stopped`. */
+/**
+ * Sends an idempotent request, and repeats it a few times after retryable errors. While the server is unavailable, it
+ * retries for much longer, unless `stopped` is aborted.
+ */
 export async function insist<T>(request: () => Promise<T>, stopped: AbortSignal): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {

@@ -1,4 +1,4 @@
-// `runConsumer`: a worker that goes on, whatever fails: its own function, the server, the way there.
+// `runConsumer`: a worker that continues after failures of its handler, the server or the network.
 import type { KalamError, QueryCalls } from '@kalamdb/client';
 import type { ConsumeContext, ConsumerHandle, ConsumerRequest } from './consumer.js';
 import { createLLM, type LLM, type LLMAdapter } from './llm.js';
@@ -7,10 +7,10 @@ import { backoffMs, isAway, pause, type RetryPolicy } from './retry.js';
 import { createSql, type Sql } from './sql.js';
 
 export interface Change<T> {
-  /** The row: as it is now, of a DELETE as it was. */
+  /** The row after the change, or the deleted row for a DELETE. */
   data: T;
   op: ConsumeMessage['op'];
-  /** Whose row it is. */
+  /** The user who owns the row. */
   user: string;
   key: string | undefined;
   topic: string;
@@ -23,28 +23,32 @@ export interface Change<T> {
 
 export interface RunContext extends Pick<Queries, 'queryOne' | 'queryAll'> {
   name: string;
-  /** The same whenever this message is worked on: a key for what must happen once outside of the database. */
+  /**
+   * A key that is equal for every attempt at this message. Use it as the idempotency key for side effects outside the
+   * database.
+   */
   runKey: string;
-  /** 1 for the first. */
+  /** The number of this attempt, starting at 1. */
   attempt: number;
   maxAttempts: number;
   systemPrompt: string | undefined;
   llm: LLM | null;
-  /** Runs a statement as the worker. */
+  /** Runs a statement as the worker's own account. */
   sql: Sql;
-  /** Runs statements as a user: `ctx.asUser(change.user).sql`…``. */
+  /** Returns a `sql` function that runs statements as another user, such as `change.user`. */
   asUser(user: string): { sql: Sql };
-  /** Acknowledges the message now; otherwise that happens when the function's promise has resolved. */
+  /** Acknowledges the message now. Otherwise it is acknowledged when the handler's promise resolves. */
   ack(): Promise<void>;
   /**
-   * Acknowledges the message in one transaction with statements: all of it happens, once, or nothing.
+   * Acknowledges the message in one transaction with the added statements, so that they take effect exactly once.
+   * Rejects if the handler has already acknowledged the message.
    *
    *     await ctx.once((tx) => tx.asUser(change.user).sql`INSERT INTO chat.answers VALUES (${id}, ${text})`);
    */
   once: ConsumeContext['once'];
 }
 
-/** What `onRow` and `onMessage` get beside it. */
+/** The context of the legacy handlers `onRow` and `onMessage`, which also contains the message. */
 export interface OlderContext<T> extends RunContext {
   row: T;
   message: ConsumeMessage<T>;
@@ -57,67 +61,82 @@ type Handler<C, A extends unknown[]> = (context: C, ...rest: A) => void | Promis
 
 export interface RunConsumerOptions<T> {
   client: ConsumerClientLike;
-  /** Part of `runKey`. */
+  /** The worker's name, which is part of `runKey`. */
   name: string;
-  /** `namespace.topic` */
+  /** The topic as `namespace.topic`. */
   topic: string;
   groupId: string;
-  /** Where a group begins that is new: `latest` when it is not given. */
+  /** The position at which a new group starts. The default is `latest`. */
   start?: ConsumeStart;
-  /** The most messages that it takes ahead: 20 when it is not given. */
+  /** The maximum number of messages to prefetch. The default is 20. */
   batchSize?: number;
-  /** One partition alone. Without it messages come from all of them. */
+  /** Consumes only this partition. By default, messages come from all partitions. */
   partitionId?: number;
   timeoutSeconds?: number;
-  /** So many messages at a time: 1 when it is not given. Those of one key stay in order. */
+  /**
+   * The number of messages that are processed concurrently. The default is 1. Messages with the same key stay in order.
+   */
   concurrency?: number;
-  /** What stays in order, in place of the row's key: `(message) => message.payload.room`. */
+  /**
+   * Returns the key by which messages stay in order, such as `(message) => message.payload.room`. The default is the
+   * user and the row's key.
+   */
   orderBy?(message: ConsumeMessage<T>): unknown;
 
   onChange?: Handler<RunContext, [change: Change<T>]>;
-  /** An older form of `onChange`. */
+  /** A legacy form of `onChange`. */
   onRow?: Handler<OlderContext<T>, [row: T, change: Change<T>]>;
-  /** An older form of `onChange`. */
+  /** A legacy form of `onChange`. */
   onMessage?: Handler<OlderContext<T>, [change: Change<T>]>;
 
-  /** How often the function is tried with a message: 3 times when it is not given, and while the server is away. */
+  /**
+   * The retry policy for the handler. The default is 3 attempts. Attempts that fail because the server is unavailable
+   * do not count.
+   */
   retry?: RetryPolicy;
-  /** Prints, when it is not given, that the server is away. */
+  /** Called before the handler is retried. The default prints a warning if the server is unavailable. */
   onRetry?(event: { error: unknown; attempt: number; maxAttempts: number; backoffMs: number; runKey: string;
     message: ConsumeMessage<T> }): void;
-  /** Called when the last try has failed. Then the message counts as done, unless `ackOnFailed` is false. */
+  /** Called when the last attempt has failed. The message is then acknowledged, unless `ackOnFailed` is false. */
   onFailed?: Handler<RunContext & { error: unknown }, [change: Change<T>]>;
   ackOnFailed?: boolean;
-  /** Told of what `onFailed` does not take: the message is given back. Prints it when it is not given. */
+  /**
+   * Called for errors that `onFailed` does not handle. The message is then released for redelivery. The default prints
+   * the error.
+   */
   onError?(event: { error: unknown; runKey: string; message: ConsumeMessage<T> }): void;
 
-  /** How often the server is tried in a row: for ever when it is not given. `enabled: false`: once. */
+  /**
+   * The retry policy for consecutive failures to fetch messages. The default is unlimited attempts, and `enabled:
+   * false` disables retries.
+   */
   connectionRetry?: RetryPolicy & { enabled?: boolean };
-  /** Prints the error when it is not given. */
+  /** Called before the worker reconnects. The default prints the error. */
   onConnectionRetry?(event: { error: unknown; attempt: number; maxAttempts: number; backoffMs: number }): void;
   onConnectionError?(event: { error: unknown; attempt: number }): void;
-  /** Ends the worker when the messages that it has begun are done. */
+  /** Stops the worker when aborted, once the messages in progress have finished. */
   stopSignal?: AbortSignal;
 
   llm?: LLMAdapter;
   systemPrompt?: string;
   runKeyFactory?(run: { name: string; message: ConsumeMessage<T> }): string;
-  /** The row of a message; null: it is of no interest. */
+  /** Extracts the row from a message. If it returns null, the message is acknowledged without calling the handler. */
   changeParser?(message: ConsumeMessage<T>): T | null;
-  /** The older name of `changeParser`. */
+  /** The legacy name of `changeParser`. */
   rowParser?(message: ConsumeMessage<T>): T | null;
 }
 
 type Queries = Pick<QueryCalls, 'query' | 'queryOne' | 'queryAll'>;
 
-/** What a worker needs of its client. */
+/** The client methods that a worker uses. */
 export interface ConsumerClientLike extends Queries {
   consumer<T>(request: ConsumerRequest<T>): ConsumerHandle<T>;
 }
 
 /**
- * Calls a function for each message of a topic. Resolves after `stopSignal`, rejects when the server refuses from the
- * beginning. What has worked once is tried for ever: passwords are changed, topics made anew.
+ * Calls a handler for each message of a topic, and resolves after `stopSignal` is aborted. Rejects if the server
+ * rejects the worker's first request permanently. Once a request has succeeded, every error is retried by default,
+ * because causes such as a changed password or a recreated topic can be temporary.
  */
 export async function runConsumer<T = Record<string, unknown>>(options: RunConsumerOptions<T>): Promise<void> {
   const { client, topic, groupId, batchSize = 20, partitionId, timeoutSeconds = 20, stopSignal } = options;
@@ -149,7 +168,7 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
         throw error;
       }
       if (hasWorked && (error as KalamError).status === 404) {
-        start = 'earliest'; // of the topic that is made in place of this one, nothing may be missed
+        start = 'earliest'; // the topic was dropped; if it is recreated, none of its messages may be missed
       }
       const ms = backoffMs(policy, attempt);
       onConnectionRetry({ error, attempt, maxAttempts: policy.maxAttempts, backoffMs: ms });
@@ -160,16 +179,16 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
   }
 }
 
-/** The older name of `runConsumer`. */
+/** The legacy name of `runConsumer`. */
 export const runAgent = runConsumer;
 
-// What the server refuses for a reason, such as a topic that is not there, it refuses again.
+// Returns true if a retry may succeed. Other errors, such as a missing topic, would only occur again.
 function mayPass(error: unknown): boolean {
   const { status = 0, retryable = false } = Object(error) as Partial<KalamError>;
   return retryable || status < 400 || status >= 500;
 }
 
-// Another consumer has the message by now, or will: what this one does with it is in vain.
+// Returns true if the message's lease was lost. Another consumer receives the message, so retrying here is pointless.
 function isLost(error: unknown): boolean {
   const { sqlstate, status } = Object(error) as Partial<KalamError>;
   return sqlstate === '55P03' || status === 409;
@@ -228,7 +247,8 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
       await how;
       settled = true;
     };
-    // With each delivery it rests longer, so that trouble of an hour does not use up the deliveries of a message.
+    // Releases the message with a delay that doubles with each delivery, so that a long outage does not exhaust its
+    // deliveries.
     const giveBack = (error?: unknown) => {
       const seconds = 2 ** (message.delivery_count - 1) * (retry.maxBackoffMs ?? 5000) / 1000;
       return settle(nack?.(Math.min(300, Math.round(seconds)), error));
@@ -254,7 +274,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
           if (settled || isLost(error)) {
             throw error;
           }
-          const away = isAway(error); // which is no fault of the message
+          const away = isAway(error); // an outage does not count as a failed attempt
           if ((attempt >= maxAttempts && !away) || !shouldRetry(error, attempt)) {
             if (!onFailed) {
               throw error;
@@ -268,7 +288,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
           attempt += away ? 0 : 1;
           continue;
         }
-        return await context.ack(); // when this fails, the work is not done once more
+        return await context.ack(); // outside the try block, so that a failed ack does not rerun the handler
       }
       await giveBack();
     }

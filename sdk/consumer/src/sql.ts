@@ -1,23 +1,28 @@
-// Statements that a worker runs: as itself or as a user, at once or in the transaction that acknowledges its message.
+// Statements that a worker runs as itself or as another user, either immediately or in the transaction that
+// acknowledges a message.
 import { plain, type QueryResponse, type SqlStatement } from '@kalamdb/client';
 
 /**
- * One statement, written either way:
+ * Runs one statement. As a template tag it returns the rows as plain objects, and as a function it returns the whole
+ * response:
  *
- *     const [order] = await sql<{ paid: boolean }>`SELECT paid FROM shop.orders WHERE id = ${id}`;  // rows
- *     const answer = await sql('SELECT paid FROM shop.orders WHERE id = $1', [id]);                 // all
+ *     const [order] = await sql<{ paid: boolean }>`SELECT paid FROM shop.orders WHERE id = ${id}`;
+ *     const response = await sql('SELECT paid FROM shop.orders WHERE id = $1', [id]);
  */
 export interface Sql {
   <T extends object = Record<string, unknown>>(text: TemplateStringsArray, ...values: unknown[]): Promise<T[]>;
   (text: string, params?: readonly unknown[]): Promise<QueryResponse>;
 }
 
-/** The statements of a transaction. They are sent together, so that none can use the rows of another. */
+/**
+ * Collects the statements of a transaction. They are sent in one request, so their results are not available to the
+ * program.
+ */
 export interface Transaction {
-  /** Adds a statement that runs as the worker itself. */
+  /** Adds a statement that runs as the worker's own account. */
   sql(text: TemplateStringsArray, ...values: unknown[]): void;
   sql(text: string, params?: readonly unknown[]): void;
-  /** Adds statements that run as a user: what they write is that user's. */
+  /** Returns a `sql` function whose statements run as `user`, so that the rows they write belong to that user. */
   asUser(user: string): Pick<Transaction, 'sql'>;
 }
 

@@ -1,14 +1,14 @@
-// Kysely over a client: its own PostgreSQL dialect, with requests in place of connections.
+// A Kysely dialect that compiles PostgreSQL's SQL and sends it through a KalamDB client instead of a connection pool.
 import { plain, type SqlResponse } from '@kalamdb/client';
 import { PostgresAdapter, PostgresQueryCompiler, type DatabaseConnection, type Dialect } from 'kysely';
 import { introspector } from './introspect.js';
 
-/** What this package needs of a client. */
+/** The client method that this package uses. */
 export interface Queryable {
   query(sql: string, params?: unknown[], options?: { signal?: AbortSignal }): Promise<Pick<SqlResponse, 'results'>>;
 }
 
-/** Migrations run one statement after the other, and hold no lock: let one program run them. */
+/** Migrations run one statement at a time and take no lock, so they must be run from a single process. */
 class Adapter extends PostgresAdapter {
   override get supportsTransactionalDdl(): boolean {
     return false;
@@ -18,6 +18,9 @@ class Adapter extends PostgresAdapter {
 }
 
 /**
+ * Returns a Kysely dialect that runs queries through `client`. Streaming and Kysely's own transactions are not
+ * supported and throw.
+ *
  *     import type { Schema } from './kalam';   // kalam types > kalam.ts
  *     const db = new Kysely<Database>({ dialect: kalamDialect(client) });
  */

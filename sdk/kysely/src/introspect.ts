@@ -1,4 +1,4 @@
-// Schemas, tables and columns, for Kysely's migrations and for generators of types.
+// Lists schemas, tables and columns for Kysely's migrations and for type generators.
 import { sql, type DatabaseIntrospector, type Kysely, type SchemaMetadata, type TableMetadata } from 'kysely';
 
 interface FoundColumn {

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// `kalamdb-orm`: writes the tables of a server as a module for Drizzle.
+// `kalamdb-orm`: generates a Drizzle schema module from the tables of a server.
 import { writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { Auth, createClient } from '@kalamdb/client';
@@ -27,7 +27,7 @@ function choose<const T extends string>(option: string, given: string, choices: 
 
 async function main(args: string[]): Promise<void> {
   const { env } = process;
-  // The names behind --include-system-columns may be left out.
+  // The value of --include-system-columns is optional, which parseArgs does not support, so a default is inserted.
   const given = args.flatMap((arg, i) =>
     arg === '--include-system-columns' && (args[i + 1] ?? '--').startsWith('--') ? [arg, 'all'] : [arg]);
   const { values } = parseArgs({

@@ -1,19 +1,21 @@
-// Columns for the types that PostgreSQL's Drizzle does not have.
+// Column builders for the types that Drizzle's PostgreSQL dialect lacks.
 import { FileRef, type FileRefData } from '@kalamdb/client';
 import { customType } from 'drizzle-orm/pg-core';
 
 const hex = (bytes: Uint8Array) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 
-/** BYTES */
+/** A BYTES column, whose values are of type `Uint8Array`. */
 export const bytes = customType<{ data: Uint8Array; driverData: unknown }>({
   dataType: () => 'bytes',
   toDriver: (value) => `\\x${hex(value)}`,
-  fromDriver: (value) => typeof value === 'string' ? // in the JSON of nested rows
+  fromDriver: (value) => typeof value === 'string' ? // bytes are a hex string in the JSON of nested rows
     Uint8Array.from(value.slice(2).match(/../g) ?? [], (pair) => parseInt(pair, 16)) :
     Uint8Array.from(value as number[]),
 });
 
-/** BIGINT as text, which every program can hold. Drizzle's own `bigint` makes numbers or BigInt of it. */
+/**
+ * A BIGINT column whose values are strings, which lose no digits. Drizzle's own `bigint` returns a number or a bigint.
+ */
 export const int64 = customType<{ data: string; driverData: unknown }>({
   dataType: () => 'bigint',
   fromDriver: String,
@@ -24,10 +26,10 @@ const vector = customType<{ data: number[]; driverData: unknown; config: { dimen
   toDriver: (value) => JSON.stringify(value),
   fromDriver: (value) => value as number[],
 });
-/** EMBEDDING(n) */
+/** An EMBEDDING column with this many dimensions, whose values are arrays of numbers. */
 export const embedding = <N extends string>(name: N, dimensions: number) => vector(name, { dimensions });
 
-/** FILE: what it refers to is uploaded with `client.queryWithFiles`. */
+/** A FILE column, whose values are of type `FileRef`. Upload the file itself with `client.queryWithFiles`. */
 export const file = customType<{ data: FileRef; driverData: unknown }>({
   dataType: () => 'file',
   toDriver: (value: FileRefData) => JSON.stringify(value),

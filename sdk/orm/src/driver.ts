@@ -1,26 +1,29 @@
-// Drizzle over a client: statements as Drizzle writes them for PostgreSQL, and cells as its columns read them.
+// A Drizzle driver that sends Drizzle's PostgreSQL statements through a client, and converts the results to the values
+// that Drizzle's columns expect.
 import { plain, plainValue, type Cell, type DataType, type SqlResult } from '@kalamdb/client';
 import type { DrizzleConfig } from 'drizzle-orm';
 import { drizzle as proxy, type PgRemoteDatabase, type RemoteCallback } from 'drizzle-orm/pg-proxy';
 import { shiftParams, splitNames } from './statement.js';
 
-/** What this package needs of a client. */
+/** The client method that this package uses. */
 export interface Queryable {
   query(sql: string, params?: unknown[]): Promise<{ results: SqlResult[] }>;
 }
 
-/** The same for `db.transaction`. */
+/** A client that also supports interactive transactions, which `db.transaction` needs. */
 export interface Transactional extends Queryable {
   transaction<T>(work: (tx: Queryable) => T): Promise<Awaited<T>>;
 }
 
-/** Columns parse texts once more. */
+/**
+ * Converts a cell for Drizzle. A JSON string stays encoded, because Drizzle's JSON columns parse every string again.
+ */
 function cellOf(cell: Cell, type: DataType): unknown {
   const value = plainValue(cell, type);
   return type === 'Json' && typeof value === 'string' ? cell : value;
 }
 
-/** Arrays for queries whose columns Drizzle knows, objects for `db.execute`. */
+/** Returns the rows as arrays for queries whose columns Drizzle knows, and as objects for `db.execute`. */
 function rowsFor(method: 'all' | 'execute', result: SqlResult | undefined): { rows: unknown[] } {
   if (!result || !('schema' in result)) {
     return { rows: [] };
@@ -30,7 +33,7 @@ function rowsFor(method: 'all' | 'execute', result: SqlResult | undefined): { ro
     (cells) => cells.map((cell, i) => cellOf(cell, schema[i]!.data_type))) };
 }
 
-/** `drizzle(kalamDriver(client))`, with the `drizzle` of `drizzle-orm/pg-proxy`. */
+/** Returns a driver for the `drizzle` function of `drizzle-orm/pg-proxy`, as in `drizzle(kalamDriver(client))`. */
 export function kalamDriver(client: Queryable): RemoteCallback {
   return async (sql, params, method) => rowsFor(method, (await client.query(splitNames(sql), params)).results[0]);
 }
@@ -39,7 +42,7 @@ type Answers<Q extends readonly PromiseLike<unknown>[]> = { -readonly [I in keyo
 
 export interface KalamDatabase<S extends Record<string, unknown>> extends Omit<PgRemoteDatabase<S>, 'transaction'> {
   /**
-   * Runs several queries in one request and one transaction: all of them happen, or none.
+   * Runs several queries in one request and one transaction, and returns their results in order:
    *
    *     const [order] = await db.batch((tx) => [
    *       tx.insert(orders).values({ item: 'tea' }).returning(),
@@ -48,13 +51,13 @@ export interface KalamDatabase<S extends Record<string, unknown>> extends Omit<P
    */
   batch<const Q extends readonly PromiseLike<unknown>[]>(build: (tx: PgRemoteDatabase<S>) => Q): Promise<Answers<Q>>;
   /**
-   * The same when the program has to think in between: committed when `work` ends, rolled back when it throws.
-   * When others have changed what it has read, it runs again, up to five times.
+   * Runs an interactive transaction, which commits when `work` returns and rolls back if it throws. After a conflict,
+   * `work` runs again, up to five times in total, so it must have no other side effects.
    */
   transaction<T>(work: (tx: PgRemoteDatabase<S>) => T): Promise<Awaited<T>>;
 }
 
-/** Drizzle's database over a client. */
+/** Returns a Drizzle database that sends its queries through `client`. */
 export function drizzle<S extends Record<string, unknown> = Record<string, never>>(
   client: Transactional, config: DrizzleConfig<S> = {}): KalamDatabase<S> {
   return Object.assign(proxy(kalamDriver(client), config), {
@@ -76,11 +79,13 @@ async function runBatch<S extends Record<string, unknown>, Q extends readonly Pr
     const place = statements.push(shiftParams(splitNames(sql), values.length));
     values.push(...params);
     arrived();
-    return rowsFor(method, (await sent)[place]); // the first result is that of BEGIN
+    return rowsFor(method, (await sent)[place]); // `position` is one-based, which skips the result of BEGIN
   }, config);
 
   const answers: Promise<unknown>[] = [];
-  for (const query of build(tx)) { // one after the other, since Drizzle takes longer over some than over others
+  for (const query of build(tx)) {
+    // Start the queries one at a time to preserve their order, because Drizzle takes longer to prepare some than
+    // others.
     const arrival = new Promise<void>((done) => (arrived = done));
     const answer = Promise.resolve(query);
     answers.push(answer);

@@ -1,18 +1,22 @@
-// `generateSchema`: the tables that a server has, as a module for Drizzle. Its output changes only with the tables.
+// `generateSchema`: generates a Drizzle schema module from the tables of a server. The output is deterministic, and
+// changes only if the tables do.
 import { plain } from '@kalamdb/client';
 import type { Queryable } from './driver.js';
 import type { KalamSystemColumnName } from './table.js';
 import { parseKalamDataType } from './types.js';
 
 export interface GenerateOptions {
-  /** Only tables of these; otherwise all that are not the system's. */
+  /** Includes only the tables of these namespaces. The default is all namespaces except the system ones. */
   namespaces?: string[];
   includeSystem?: boolean;
-  /** Columns that the server adds to each table: all, or some. */
+  /** Includes the system columns `_seq` and `_deleted`: all of them, or those in the list. */
   includeSystemColumns?: boolean | 'all' | KalamSystemColumnName[];
-  /** What a BIGINT is: text, when it is not given. */
+  /** The JavaScript type of BIGINT columns. The default is `string`. */
   bigIntMode?: 'string' | 'bigint' | 'number';
-  /** `type ChatMessages` for rows, `type NewChatMessages` for what is inserted; true when it is not given. */
+  /**
+   * Also generates types for selected and inserted rows, such as `ChatMessages` and `NewChatMessages`. The default is
+   * true.
+   */
   includeTypeAliases?: boolean;
 }
 
@@ -38,7 +42,10 @@ const text = (value: string) => `'${value.replace(/[\\']/g, '\\$&').replace(/\n/
 const comment = (value: string | null, indent = '') =>
   value ? `${indent}/** ${value.replace(/\s+/g, ' ').replaceAll('*/', '* /')} */\n` : '';
 
-/** Drizzle sends DEFAULT and leaves the rest to the server: the text is for who reads it. */
+/**
+ * Returns the `.default(…)` call for a column, or ''. The SQL in it is only documentation, because Drizzle sends
+ * DEFAULT and the server computes the value.
+ */
 function defaultOf({ default_value: given }: ColumnRow): string {
   if (given === 'None') {
     return '';
@@ -49,7 +56,7 @@ function defaultOf({ default_value: given }: ColumnRow): string {
   return `.default(sql\`${sql.replace(/[\\`]|\$\{/g, '\\$&')}\`)`;
 }
 
-/** The function that makes the column, and its arguments behind the name. */
+/** Returns the name of the Drizzle column builder for a type, and the source of any arguments after the column name. */
 function builderOf(type: unknown, bigint: GenerateOptions['bigIntMode']): [name: string, more?: string] {
   const { kind, dimension, precision, scale } = parseKalamDataType(type);
   switch (kind) {
@@ -88,6 +95,7 @@ function importsOf(code: string, names: Set<string>): string {
     from('drizzle-orm/pg-core', [...names].filter((name) => !ours.includes(name)));
 }
 
+/** Returns the TypeScript source of a Drizzle schema for the tables that `SHOW TABLES` lists. */
 export async function generateSchema(client: Queryable, options: GenerateOptions = {}): Promise<string> {
   const { namespaces, includeSystem, includeSystemColumns: system, bigIntMode = 'string', includeTypeAliases = true } =
     options;
@@ -114,7 +122,7 @@ export async function generateSchema(client: Queryable, options: GenerateOptions
     }
     taken.add(name);
     const stored = ['shared', 'user', 'stream'].includes(table_type);
-    const kind = stored || table_type === 'system' ? `.${table_type}` : ''; // else it is a view
+    const kind = stored || table_type === 'system' ? `.${table_type}` : ''; // views use plain `kTable`
     const type = name.replace(/(?:^|_+)(.)/g, (_, letter: string) => letter.toUpperCase());
     const more = !system || !stored ? ''
       : `, { systemColumns: ${Array.isArray(system) ? `[${system.map(text).join(', ')}]` : 'true'} }`;

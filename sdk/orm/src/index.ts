@@ -1,3 +1,4 @@
+// The public API of `@kalamdb/orm`.
 export { bytes, embedding, file, int64 } from './columns.js';
 export { drizzle, kalamDriver, type KalamDatabase, type Queryable } from './driver.js';
 export { generateSchema, type GenerateOptions } from './generate.js';

@@ -1,4 +1,4 @@
-// Live queries of a table, and statements of others: both from what Drizzle builds.
+// Live queries for Drizzle tables, and running Drizzle queries as another user.
 import { plainValue, type DataType, type SqlResult } from '@kalamdb/client';
 import { getTableColumns, type SQL } from 'drizzle-orm';
 import { QueryBuilder, type PgColumn, type PgTable } from 'drizzle-orm/pg-core';
@@ -12,17 +12,17 @@ export interface LiveTableOptions<T extends PgTable> {
   where?: SQL | ((table: T) => SQL | undefined);
   orderBy?: SQL | PgColumn | ((table: T) => SQL | PgColumn);
   limit?: number;
-  /** Of the client's `live`: `lastRows`, `from` and others. */
+  /** Options for the client's `live` method, such as `lastRows` and `from`. */
   subscriptionOptions?: object;
   onError?(error: unknown): void;
 }
 
-/** One event of a subscription, with rows as the table has them. */
+/** An event of a subscription, with rows in the form that the Drizzle table declares. */
 export interface TableSubscriptionEvent<R> {
   type: string;
   change_type?: string;
   rows?: R[];
-  /** Of an update what was different, of a delete the row as it was, or its key. */
+  /** For an update, the previous values of the changed columns. For a delete, the deleted row or its key. */
   old_values?: Partial<R>[];
 }
 
@@ -39,7 +39,8 @@ const types: Record<string, DataType> =
 function reader<T extends PgTable>(table: T): (row: Row) => T['$inferSelect'] {
   const columns = Object.entries(getTableColumns(table) as Record<string, PgColumn>);
   const read = (column: PgColumn, cell: { toJson?(): unknown } | null) => {
-    const type = types[column.getSQLType().split(/\W/)[0]!]; // of `timestamp (3) with time zone` the first word
+    // Only the first word of a type such as `timestamp (3) with time zone` is used.
+    const type = types[column.getSQLType().split(/\W/)[0]!];
     const value = plainValue(typeof cell?.toJson === 'function' ? cell.toJson() : cell, type);
     return value === null ? null : column.mapFromDriverValue(value);
   };
@@ -62,7 +63,9 @@ function queryOf<T extends PgTable>(table: T, options: LiveTableOptions<T>): { s
   return { sql: splitNames(sql), options: { ...subscriptionOptions, params, ...(onError && { onError }) } };
 }
 
-/** Calls back with all rows, now and after every change. */
+/**
+ * Calls `callback` with all rows, initially and after every change. Resolves to a function that ends the subscription.
+ */
 export function liveTable<T extends PgTable>(
   client: LiveClient, table: T, callback: (rows: T['$inferSelect'][]) => void, options: LiveTableOptions<T> = {}):
   Promise<Stop> {
@@ -71,7 +74,9 @@ export function liveTable<T extends PgTable>(
   return client.live(query.sql, (rows) => callback(rows.map(read)), query.options);
 }
 
-/** Calls back with each event. */
+/**
+ * Calls `callback` with each event of a subscription to the table. Resolves to a function that ends the subscription.
+ */
 export function subscribeTable<T extends PgTable>(
   client: EventClient, table: T, callback: (event: TableSubscriptionEvent<T['$inferSelect']>) => void,
   options: LiveTableOptions<T> = {}): Promise<Stop> {
@@ -84,7 +89,7 @@ export function subscribeTable<T extends PgTable>(
   }), query.options);
 }
 
-/** Runs a query of Drizzle, or a text, as a user: what it writes is that user's. */
+/** Runs a Drizzle query or an SQL string as another user, so that the rows it writes belong to that user. */
 export function executeAsUser(
   client: Queryable, query: string | { toSQL(): { sql: string; params: unknown[] } }, user: string):
   Promise<{ results: SqlResult[] }> {

@@ -1,14 +1,17 @@
-// Changes to the text of a statement that leave its literals and comments alone.
+// Rewrites names and parameters in SQL text without changing its literals and comments.
 
-// A literal, a comment, a quoted name, a parameter. Each begins behind the one before, so that a quote within a literal
-// begins nothing.
+// Matches a string literal, a comment, a quoted name or a parameter. Matches do not overlap, so a quote inside a
+// literal does not start a new token.
 const TOKENS =
   /\b[eE]'(?:[^'\\]|\\[^]|'')*'|'(?:[^']|'')*'|--.*|\/\*[^]*?\*\/|\$([A-Za-z_]\w*)?\$[^]*?\$\1\$|"(?:[^"]|"")*"|\$\d+/g;
 
-/** Drizzle writes the table of `pgTable('chat.messages', …)` as one name: `"chat.messages"`. */
+/**
+ * Splits `"chat.messages"` into `"chat"."messages"`, because Drizzle quotes the name in `pgTable('chat.messages', …)`
+ * as one identifier.
+ */
 export const splitNames = (sql: string) =>
   sql.replace(TOKENS, (token) => token[0] === '"' ? token.replace(/^"([^".]+)\.([^".]+)"$/, '"$1"."$2"') : token);
 
-/** For a statement behind others with `by` parameters. */
+/** Adds `by` to every parameter number, for a statement that follows others in the same request. */
 export const shiftParams = (sql: string, by: number) =>
   sql.replace(TOKENS, (token) => /^\$\d+$/.test(token) ? `$${Number(token.slice(1)) + by}` : token);

@@ -1,4 +1,4 @@
-// Tables: those of Drizzle, which know their namespace and what kind they are.
+// `kTable`: Drizzle tables that also record their namespace and table type.
 import { sql, type BuildColumns, type BuildExtraConfigColumns } from 'drizzle-orm';
 import { boolean, PgSchema, pgTable, type PgColumnBuilderBase, type PgTableExtraConfigValue, type PgTableWithColumns }
   from 'drizzle-orm/pg-core';
@@ -8,30 +8,31 @@ export type KalamTableType = 'shared' | 'user' | 'stream' | 'system';
 export type KalamSystemColumnName = '_seq' | '_deleted';
 
 export interface KalamTableConfig {
-  /** `namespace.table` */
+  /** The table as `namespace.table`. */
   qualifiedName: string;
   namespace: string | undefined;
   name: string;
-  /** `namespace:table` */
+  /** The table as `namespace:table`. */
   tableId: string;
   tableType: KalamTableType | undefined;
   systemColumns: readonly KalamSystemColumnName[];
 }
 
-/** Under which a table has its KalamTableConfig. */
+/** The property under which a table stores its `KalamTableConfig`. */
 export const kalamTableConfigSymbol = Symbol.for('kalamdb.orm.tableConfig');
 
 export const getKalamTableConfig = (table: object): KalamTableConfig | undefined =>
   (table as { [kalamTableConfigSymbol]?: KalamTableConfig })[kalamTableConfigSymbol];
 
-// Generated: the server writes them, so that inserts and updates leave them out.
+// The columns are declared as generated so that Drizzle omits them from inserts and updates; only the server writes
+// them.
 const systemColumns = () => ({
   _seq: int64('_seq').notNull().generatedAlwaysAs(sql``),
   _deleted: boolean('_deleted').notNull().generatedAlwaysAs(sql``),
 });
 type SystemColumns = ReturnType<typeof systemColumns>;
 
-/** The columns that the server adds to each table: `_seq` rises with each change, and deleted rows are `_deleted`. */
+/** Returns builders for the system columns. `_seq` increases with every change, and `_deleted` marks deleted rows. */
 export function kSystemColumns<K extends KalamSystemColumnName = KalamSystemColumnName>(
   names: readonly K[] = ['_seq', '_deleted'] as unknown as K[]): Pick<SystemColumns, K> {
   const all = systemColumns();
@@ -41,13 +42,13 @@ export function kSystemColumns<K extends KalamSystemColumnName = KalamSystemColu
 type Columns = Record<string, PgColumnBuilderBase>;
 
 export interface KalamTableOptions {
-  /** Which of the server's columns the table has here: all of its kind, or some. */
+  /** The system columns to declare: true for all that the table type has, or a list of names. */
   systemColumns?: boolean | readonly KalamSystemColumnName[];
-  /** Where `kTable` itself is called. */
+  /** The table type, for calls of `kTable` itself instead of a variant such as `kTable.user`. */
   tableType?: KalamTableType;
 }
 
-/** Of `chat.messages`: `messages`. */
+/** The table name without its namespace, such as `messages` for `chat.messages`. */
 type Short<N extends string> = N extends `${string}.${infer T}` ? T : N;
 type Added<O, K extends KalamSystemColumnName> =
   O extends { systemColumns: true } ? Pick<SystemColumns, K>
@@ -62,7 +63,7 @@ type Table<N extends string, C extends Columns> = PgTableWithColumns<{
 type Extra<N extends string, C extends Columns> =
   (self: BuildExtraConfigColumns<Short<N>, C, 'pg'>) => PgTableExtraConfigValue[];
 
-/** Takes what `pgTable` does, the name with its namespace, and options behind that. */
+/** Defines a table. Accepts the arguments of `pgTable` with a qualified name, followed by `KalamTableOptions`. */
 export interface KalamTableFunction<K extends KalamSystemColumnName = KalamSystemColumnName> {
   <N extends string, C extends Columns, const O extends KalamTableOptions = object>(name: N, columns: C, options?: O):
     Table<N, C & Added<O, K>>;
@@ -90,7 +91,7 @@ function tableOf<K extends KalamSystemColumnName>(kind?: KalamTableType): KalamT
 }
 
 /**
- * A table, for everything that Drizzle does with one:
+ * Defines a table that can be used wherever Drizzle accepts one:
  *
  *     const messages = kTable.user('chat.messages', { id: int64('id').primaryKey(), body: text('body').notNull() });
  */

@@ -1,15 +1,15 @@
-// Names of column types, as the server and older tools write them.
+// Parses column type names in the formats of the server and of older tools.
 import type { DataType } from '@kalamdb/client';
 
 export type KalamDataTypeKind = Extract<DataType, string> | 'Embedding' | 'Decimal';
 
 export interface KalamDataTypeDescriptor {
   kind: KalamDataTypeKind;
-  /** As in CREATE TABLE: `DECIMAL(10, 2)` */
+  /** The type as written in CREATE TABLE, such as `DECIMAL(10, 2)`. */
   sqlName: string;
-  /** Of an EMBEDDING. */
+  /** The number of dimensions of an EMBEDDING. */
   dimension?: number;
-  /** Of a DECIMAL. */
+  /** The precision and scale of a DECIMAL. */
   precision?: number;
   scale?: number;
 }
@@ -23,7 +23,7 @@ const patterns: [RegExp, KalamDataTypeKind][] = [
   [/^embedding/, 'Embedding'], [/^(decimal|numeric)/, 'Decimal'],
 ];
 
-/** Of `BigInt`, `DECIMAL(10, 2)`, `{ Embedding: 384 }` and others; what it does not know is text. */
+/** Parses a type such as `BigInt`, `DECIMAL(10, 2)` or `{ Embedding: 384 }`. An unknown type is treated as `Text`. */
 export function parseKalamDataType(type: unknown): KalamDataTypeDescriptor {
   const text = (typeof type === 'string' ? type : JSON.stringify(type) ?? '').toLowerCase();
   const name = text.replace(/^\W+/, '');

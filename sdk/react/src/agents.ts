@@ -1,22 +1,26 @@
-// `@kalamdb/react/agents`: the changes of a user's agents that wait for a look.
+// `@kalamdb/react/agents`: a hook for the changes of a user's agents that are pending review.
 import type { Client } from '@kalamdb/client';
 import { createAgents, type Agents, type PendingOptions, type PendingSnapshot } from '@kalamdb/client/agents';
 import { useEffect, useMemo, useRef, useSyncExternalStore } from 'react';
 import { useKalamClient } from './context.js';
 
 export interface PendingChangesOptions extends PendingOptions {
-  /** In place of the provider's. */
+  /** The client to use instead of the one from `KalamProvider`. */
   client?: Client;
-  /** Asks at once whenever this is another value: give it the `rows` of a live query that agents write to. */
+  /**
+   * Refreshes immediately whenever this value changes. Pass the `rows` of a live query on a table that agents write to.
+   */
   refreshOn?: unknown;
 }
 
 export interface PendingChanges extends PendingSnapshot {
-  /** `pending` follows its `keep`, `undo` and `undoAll` at once. */
+  /** The agent methods. `pending` is refreshed immediately after their `keep`, `undo` and `undoAll`. */
   agents: Agents;
 }
 
 /**
+ * Returns the pending changes of the user's agents, and the methods that keep or undo them:
+ *
  *     const { pending, agents } = usePendingChanges({ refreshOn: notes.rows });
  *     return pending.map((seen) => (
  *       <p key={seen.tokenId}>

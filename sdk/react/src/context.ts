@@ -1,3 +1,4 @@
+// The React context through which hooks find their client.
 import type { Client } from '@kalamdb/client';
 import { createContext, createElement, useContext, type ReactElement, type ReactNode } from 'react';
 
@@ -8,12 +9,14 @@ export interface KalamProviderProps {
   children?: ReactNode;
 }
 
-/** Gives the components in it a client. It neither connects nor disconnects. */
+/** Provides a client to the components inside it. It does not connect or disconnect the client. */
 export function KalamProvider({ client, children }: KalamProviderProps): ReactElement {
   return createElement(Context.Provider, { value: client }, children);
 }
 
-/** The client of the provider around the component, or the one that is given. */
+/**
+ * Returns `explicit` if it is set, and otherwise the client of the nearest `KalamProvider`. Throws if there is neither.
+ */
 export function useKalamClient(given?: Client): Client {
   const client = useContext(Context);
   if (!(given ?? client)) {

@@ -1,4 +1,5 @@
-// Live queries as contexts: rows, their state, and writes. `useLiveQuery` with SQL is the shorter way.
+// The object form of live queries, which returns a context with rows, state and write methods. `useLiveQuery` with an
+// SQL string is simpler.
 import type { Client, KalamError, RowData, Snapshot, Watch } from '@kalamdb/client';
 import { useMemo, useRef, useSyncExternalStore, type ReactNode } from 'react';
 import { useKalamClient } from './context.js';
@@ -6,11 +7,13 @@ import { tableName, toFields, toSelect, type DrizzleTable, type Fragment } from 
 import { useMutationActions, type MutationActions, type MutationState } from './mutations.js';
 
 interface CommonOptions {
-  /** Only the first rows, so many. */
+  /** The maximum number of rows, counted from the start of the result. */
   limit?: number;
-  /** Taken from older applications, and not needed: the server says what tells rows apart. */
+  /** Accepted for older applications and ignored, because the server reports the columns that identify a row. */
   getKey?: unknown;
-  /** The same: a query is a new one when its text or its values are others. */
+  /**
+   * Accepted for older applications and ignored, because a query restarts whenever its SQL or its parameters change.
+   */
   deps?: readonly unknown[];
 }
 export interface SqlDefinition extends CommonOptions {
@@ -44,9 +47,9 @@ export type LiveQueriesContext<Q extends Record<string, DrizzleTable>> =
   };
 
 export interface ContextOptions<C, S> {
-  /** In place of the provider's. */
+  /** The client to use instead of the one from `KalamProvider`. */
   client?: Client;
-  /** What the hook returns of the context. */
+  /** Maps the context to the value that the hook returns. */
   select?(context: C): S;
 }
 
@@ -61,7 +64,7 @@ function toWatch(client: Client, definition: LiveQueryDefinition): Watch<Row> {
   return client.watch(sql, params, { table: tableName(table) });
 }
 
-/** Several watches as one store. */
+/** Combines several watches into one store. */
 function combine(watches: readonly Watch<Row>[]) {
   const reader = (read: (watch: Watch<Row>) => Snapshot<Row>) => {
     let last: readonly Snapshot<Row>[] = [];
@@ -79,14 +82,15 @@ function combine(watches: readonly Watch<Row>[]) {
     },
     getSnapshot: reader((watch) => watch.getSnapshot()),
     getServerSnapshot: reader((watch) => watch.getServerSnapshot()),
-    /** Rows of Drizzle's tables, by those that they were made of. */
+    /** Caches the Drizzle form of each row, keyed by the watch's row object. */
     made: new WeakMap<Row, Row>(),
   };
 }
 
 function useContexts(definitions: readonly LiveQueryDefinition[], given?: Client) {
   const client = useKalamClient(given);
-  const watches = definitions.map((definition) => toWatch(client, definition)); // the same ones for equal queries
+  // equal queries return the same watches on every render
+  const watches = definitions.map((definition) => toWatch(client, definition));
   const kept = useRef<ReturnType<typeof combine>>(undefined);
   const last = kept.current;
   const isSame = last?.watches.length === watches.length && last.watches.every((watch, i) => watch === watches[i]);
@@ -126,6 +130,8 @@ export function useLiveContext(definition: LiveQueryDefinition & ContextOptions<
 }
 
 /**
+ * Runs several live queries on Drizzle tables. Returns a context for each name, and their combined `state`:
+ *
  *     const { messages, typing, state } = useLiveQueries({ queries: {
  *       messages: { table: messages, where: (t) => eq(t.room, room) },
  *       typing: { table: typing },
@@ -149,11 +155,12 @@ export function useLiveQueries<Q extends Record<string, DrizzleTable>, S = LiveQ
   return (select ? select(context as never) : context) as S;
 }
 
-/** What a component needs of a context. */
+/** Returns the part of a context that `select` picks. */
 export const useLiveSelection = <C, S>(context: C, select: (context: C) => S): S => select(context);
 
 type Children<C> = { children(context: C): ReactNode; client?: Client };
 
+/** Runs a live query, and renders the result of calling `children` with its context. */
 export function LiveQuery(props: SqlDefinition & Children<LiveQueryContext<RowData>>): ReactNode;
 export function LiveQuery<T extends DrizzleTable>(
   props: TableDefinition<T> & Children<LiveQueryContext<T['$inferSelect']>>): ReactNode;
@@ -161,6 +168,7 @@ export function LiveQuery({ children, ...definition }: LiveQueryDefinition & Chi
   return children(useLiveContext(definition) as never);
 }
 
+/** Runs several live queries like `useLiveQueries`, and renders the result of calling `children` with the context. */
 export function LiveQueries<Q extends Record<string, DrizzleTable>>({ children, ...options }:
   { queries: { [K in keyof Q]: TableDefinition<Q[K]> } } & Children<LiveQueriesContext<Q>>): ReactNode {
   return children(useLiveQueries<Q>(options));

@@ -1,10 +1,11 @@
-// What is needed of Drizzle's tables and conditions, by their own methods: who does not use Drizzle has none of it.
+// Reads Drizzle tables and conditions through their own methods, without importing Drizzle. Applications that do not
+// use Drizzle therefore do not depend on it.
 export interface DrizzleTable {
   readonly $inferSelect: Record<string, unknown>;
   readonly $inferInsert: Record<string, unknown>;
 }
 
-/** A condition or an order. */
+/** A Drizzle condition or sort expression. */
 export interface Fragment {
   getSQL(): unknown;
 }
@@ -24,7 +25,7 @@ type Values = Record<string, unknown>;
 
 const of = <T>(table: DrizzleTable, symbol: string) => (table as never as Record<symbol, T>)[Symbol.for(symbol)];
 const columnsOf = (table: DrizzleTable) => of<Record<string, Column>>(table, 'drizzle:Columns');
-/** `ns.table` is two names. */
+/** Quotes each part of a name such as `ns.table` separately. */
 const quote = (name: string) => name.split('.').map((part) => `"${part.replaceAll('"', '""')}"`).join('.');
 
 export function tableName(table: string | DrizzleTable): string {
@@ -41,7 +42,10 @@ function toColumnValue(column: Column, field: unknown): unknown {
   return typeof value === 'string' && /^jsonb?$/i.test(column.getSQLType()) ? JSON.parse(value) : value;
 }
 
-/** Values by the names of the columns, as they are sent. */
+/**
+ * Converts the fields of a Drizzle row to column names and driver values. If `table` is a string, returns `values`
+ * unchanged.
+ */
 export function toColumns(table: string | DrizzleTable, values: Values): Values {
   return typeof table === 'string' ? values : Object.fromEntries(Object.entries(values).map(([field, value]) => {
     const column = columnsOf(table)[field];
@@ -49,7 +53,7 @@ export function toColumns(table: string | DrizzleTable, values: Values): Values 
   }));
 }
 
-/** A row of the server as the table declares it. */
+/** Converts a row from the server to the field names and types that the Drizzle table declares. */
 export function toFields(table: DrizzleTable, row: Values): Values {
   return Object.fromEntries(Object.entries(columnsOf(table)).map(([field, column]) => {
     const value = row[column.name] ?? null;
@@ -57,7 +61,7 @@ export function toFields(table: DrizzleTable, row: Values): Values {
   }));
 }
 
-/** The table's rows, in SQL. */
+/** Builds the SELECT statement and its parameters for the rows of a Drizzle table. */
 export function toSelect(
   table: DrizzleTable, where?: Fragment, orderBy: readonly Fragment[] = [], limit?: number,
 ): { sql: string; params: unknown[] } {
@@ -67,7 +71,7 @@ export function toSelect(
     escapeName: quote,
     escapeParam: (i: number) => `$${i}`,
     escapeString: (value: string) => `'${value.replaceAll("'", "''")}'`,
-    paramStartIndex: { value: 1 }, // counts on
+    paramStartIndex: { value: 1 }, // Drizzle increments this, so numbering continues across fragments
   };
   const text = (fragment: Fragment) => {
     const query = (fragment.getSQL() as Sql).toQuery(config);

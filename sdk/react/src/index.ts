@@ -1,3 +1,4 @@
+// The public API of `@kalamdb/react`.
 export { KalamProvider, useKalamClient, type KalamProviderProps } from './context.js';
 export { useLiveQuery, type LiveQueryOptions, type LiveQueryResult } from './live_query.js';
 export { LiveQueries, LiveQuery, useLiveQueries, useLiveSelection } from './contexts.js';

@@ -1,4 +1,4 @@
-// `useLiveQuery`: the SQL as its first argument, or the older form with an object.
+// `useLiveQuery`, which accepts SQL or a table name, or an object in the legacy form.
 import type { Client, Preloaded, RowData, Snapshot, TableQuery, Watch } from '@kalamdb/client';
 import { useMemo, useSyncExternalStore } from 'react';
 import { useKalamClient } from './context.js';
@@ -7,26 +7,29 @@ import { useLiveContext, type ContextOptions, type LiveQueryContext, type LiveQu
 import type { DrizzleTable } from './drizzle.js';
 
 export interface LiveQueryOptions {
-  /** In place of the provider's. */
+  /** The client to use instead of the one from `KalamProvider`. */
   client?: Client;
-  /** The component is shown when there are rows; until then, the nearest <Suspense>. */
+  /** If true, the component suspends while the rows load, and the nearest `<Suspense>` shows its fallback. */
   suspense?: boolean;
-  /** What `client.preload` has given to the page, for the first rendering. */
+  /** A result of `client.preload`, which is used for the first render. */
   initial?: Preloaded;
-  /** The table that is written to, where the SQL has several. */
+  /** The table to write to. Required for writes if the SQL names several tables. */
   table?: string;
 }
 
 type Query = readonly unknown[] | TableQuery;
 
-/** The snapshot, and the writes of the watch. */
+/** The current snapshot of a watch, together with its write methods and `refetch`. */
 export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update' | 'remove' | 'refetch'>;
 
 /**
+ * Returns the current rows of a SELECT or a table, and renders the component again when they change:
+ *
  *     const { rows, insert } = useLiveQuery<Message>('SELECT id, body FROM chat.messages WHERE room = $1', [room]);
  *     const { rows } = useLiveQuery<Message>('chat.messages', { where: { room }, orderBy: 'created_at', last: 50 });
  *
- * With null nothing is asked. Rows that have not changed are the same objects, for `memo`.
+ * If `sql` is null, the status is `idle` and nothing is sent. Errors from the server appear in `status` and `error`.
+ * Unchanged rows retain their object identity, so they work with `memo`.
  */
 export function useLiveQuery<T = Record<string, unknown>>(
   sql: string | null, query?: Query, options?: LiveQueryOptions): LiveQueryResult<T>;
@@ -35,13 +38,13 @@ export function useLiveQuery<S = LiveQueryContext<RowData>>(
 export function useLiveQuery<T extends DrizzleTable, S = LiveQueryContext<T['$inferSelect']>>(
   definition: TableDefinition<T> & ContextOptions<LiveQueryContext<T['$inferSelect']>, S>): S;
 export function useLiveQuery(first: string | null | object, query?: Query, options?: LiveQueryOptions): unknown {
-  // A component calls the one or the other, always the same.
+  // These conditional hook calls are safe, because each call site always uses the same form.
   return typeof first === 'object' && first ? useLiveContext(first as LiveQueryDefinition) :
     useWatch(first, query, options);
 }
 
 function useWatch<T>(sql: string | null, query?: Query, options: LiveQueryOptions = {}): LiveQueryResult<T> {
-  const watch = useKalamClient(options.client).watch<T>(sql, query, options); // the same one for the same query
+  const watch = useKalamClient(options.client).watch<T>(sql, query, options); // equal queries share one watch
   const snapshot = useSyncExternalStore(watch.subscribe, watch.getSnapshot, watch.getServerSnapshot);
   if (options.suspense && snapshot.status === 'loading') {
     throw watch.ready();

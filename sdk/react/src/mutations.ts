@@ -1,4 +1,4 @@
-// Writes with their state: which are on their way, and what went wrong last.
+// Hooks for writes, which track the writes in progress and the last error.
 import type { Client, Watch } from '@kalamdb/client';
 import { useMemo, useReducer, type Dispatch } from 'react';
 import { useKalamClient } from './context.js';
@@ -10,7 +10,7 @@ export interface MutationState {
   inserting: boolean;
   updating: Set<RowKey>;
   deleting: Set<RowKey>;
-  /** Of the last write that failed, until the next one begins. */
+  /** The error of the last failed write. It is cleared when the next write starts. */
   error?: Error;
 }
 
@@ -21,7 +21,7 @@ export type MutationAction =
 
 type Columns = Record<string, unknown>;
 
-/** Tables are named, or those of Drizzle. */
+/** Write methods. A table is either a name or a Drizzle table. */
 export interface MutationActions {
   insert(table: string, row: Columns): Promise<void>;
   insert<T extends DrizzleTable>(table: T): { values(row: T['$inferInsert']): Promise<void> };
@@ -59,7 +59,9 @@ export function useMutationState(): [MutationState, Dispatch<MutationAction>] {
   return useReducer(reduce, none);
 }
 
-/** Writes to the table of one of the watches are seen there at once. */
+/**
+ * Returns write methods and their state. A write to the table of one of the `watches` is shown there optimistically.
+ */
 export function useMutationActions(
   given?: Client, watches?: readonly Watch<Columns>[]): MutationState & MutationActions {
   const client = useKalamClient(given);

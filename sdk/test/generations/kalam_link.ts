@@ -1,4 +1,4 @@
-// As written for kalam-link.
+// A program that uses the API of the kalam-link package.
 import KalamDBClient, {
   Auth, ChangeType, MessageType, SeqId, UserId, createClient, type RowData, type ServerMessage,
   type SubscriptionOptions, type Unsubscribe,
@@ -36,7 +36,7 @@ export async function run({ url, token, show, until }: Surroundings): Promise<vo
   await unsubTyping();
   await c2.disconnect();
 
-  // The class, the constants and the list of subscriptions.
+  // Use the client class, the exported constants and the list of subscriptions.
   const c3: KalamDBClient = new KalamDBClient({ url, auth: Auth.jwt(token) });
   const options: SubscriptionOptions = { last_rows: 10 };
   const hear = (event: ServerMessage): void => {

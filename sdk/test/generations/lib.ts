@@ -1,14 +1,14 @@
-/** What a program of the tests is run with. */
+/** The environment that is passed to a test program. */
 export interface Surroundings {
   url: string;
-  /** A token of the local root. */
+  /** An access token of the local root user. */
   token: string;
   show(something: unknown): void;
-  /** Resolves when `match` is true of something that was shown. */
+  /** Resolves when `match` returns true for any value that was passed to `show`. Rejects after 10 seconds. */
   until(match: (shown: unknown) => boolean): Promise<void>;
 }
 
-/** Runs it, on Node or in a page; an error says what was shown until then. */
+/** Runs a test program on Node or in a page. A timeout error lists the values that the program has shown so far. */
 export async function runProgram(
   { run }: { run(surroundings: Surroundings): Promise<void> }, url: string, token: string,
 ): Promise<void> {

@@ -1,4 +1,4 @@
-// Every type that the three generations export is still there.
+// Verifies at compile time that every type exported by the three earlier client versions still exists.
 import type {
   AuthCredentials, AuthProvider, AuthProviderRetryOptions, BasicAuthCredentials, BatchControl, BatchStatus,
   ChangeTypeRaw, ClientOptions, ConnectionError, DisconnectReason, ErrorDetail, FieldFlag, FieldFlags, FileRefContext,
@@ -22,7 +22,7 @@ export type All = [
   TypedLiveEventsCallback<RowData>, TypedSubscriptionCallback<RowData>, Unsubscribe, UploadProgress,
 ];
 
-// Shapes that programs write down themselves.
+// Values that applications construct themselves must still match the types.
 const answer: QueryResponse = {
   status: 'success',
   results: [{ schema: [{ name: 'id', data_type: 'BigInt', index: 0 }], rows: [[1]], row_count: 1 }],

@@ -1,4 +1,4 @@
-// As written for version 0.4.
+// A program that uses the API of client version 0.4.
 import {
   Auth, KalamDBClient, SeqId, createClient, type AuthProvider, type KalamChange, type LiveRowsOptions, type RowData,
 } from '@kalamdb/client';
@@ -42,7 +42,7 @@ export async function run({ url, token, show, until }: Surroundings): Promise<vo
   show([one?.body?.asString(), all.length, rows.length, rows[0]?.file('body')]);
   await until((shown) => JSON.stringify(shown) === `["it's two",3,3,null]`);
 
-  // From the place that a program has kept.
+  // Resume a subscription from a saved sequence ID.
   const last = client.getSubscriptions()[0]!.lastSeqId!;
   await stop();
   await stopChanges();

@@ -1,4 +1,4 @@
-// As written for the versions after 0.4, up to 0.8.
+// A program that uses the API of the client versions after 0.4, up to 0.8.
 import {
   Auth, ChangeType, MessageType, VersionId, createClient, createRawSqlLiveDescriptor, type LiveCheckpoint,
   type LiveEventsOptions, type LiveOptions, type LiveQueryController, type RowData,

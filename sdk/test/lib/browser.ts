@@ -1,4 +1,4 @@
-// Debian's Chromium without a window, and pages for it under a policy that forbids whatever a page does not need.
+// Starts Debian's headless Chromium, and serves test pages with a strict Content-Security-Policy.
 import { accessSync, constants } from 'node:fs';
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -8,7 +8,7 @@ import { chromium, type Browser, type Page } from 'playwright-core';
 
 const root = resolve(import.meta.dirname, '../../..');
 
-// The headless shell has Chromium's engine without its user interface, and starts in a fraction of the time.
+// Returns the path of Chromium's headless shell, which has no user interface and starts much faster than the browser.
 function findChromium(): string {
   for (const folder of (process.env.PATH ?? '').split(':')) {
     const path = join(folder, 'chromium-headless-shell');
@@ -16,7 +16,7 @@ function findChromium(): string {
       accessSync(path, constants.X_OK);
       return path;
     } catch {
-      // the next one
+      // Try the next directory.
     }
   }
   throw new Error('chromium-headless-shell is not on PATH: scripts/setup.sh test installs it');
@@ -29,7 +29,7 @@ export async function openBrowser(): Promise<Browser> {
   return await chromium.launch({ executablePath: findChromium(), headless: true, args });
 }
 
-/** TypeScript as a script for pages; imports of the SDK lead to its source. */
+/** Bundles TypeScript code into one script. Imports of the SDK resolve to its source files. */
 export async function bundle(code: string, options: BuildOptions = {}): Promise<string> {
   const { outputFiles } = await build({
     stdin: { contents: code, loader: 'tsx', resolveDir: join(root, 'sdk/test') },
@@ -46,9 +46,9 @@ export async function bundle(code: string, options: BuildOptions = {}): Promise<
 
 const types: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };
 
-/** Serves `files` by their paths, and allows scripts, styles and connections to `server` only. */
+/** Serves `files` by path. Its policy allows only the site's own scripts and styles, and connections to `server`. */
 export class Site {
-  /** What pages complained of: errors, and what the policy has refused. */
+  /** Uncaught exceptions and console errors of the opened pages, including Content-Security-Policy violations. */
   readonly complaints: string[] = [];
   private constructor(private readonly http: HttpServer) {}
 

@@ -1,12 +1,15 @@
-// A bad network between a client and the server, for HTTP and WebSocket alike. It carries bytes, late when told to, and
-// breaks the connections there are in the ways that networks do.
+// A TCP proxy that simulates an unreliable network between a client and the server, for both HTTP and WebSocket. It
+// forwards bytes with an optional delay, and injects faults into open connections.
 import { connect, createServer, type Server as Listener, type Socket } from 'node:net';
 import { freePort, listen } from '../../../tests/it/lib/ports.js';
 import { sleep, type Random } from '../../../tests/it/lib/random.js';
 
 /**
- * `cut`: both ends learn of it at once. `tear`: the client gets a part of what the server sends next, then the end.
- * `leaveClient`, `leaveServer`: only that end learns that the other is gone. `hold`: nobody does, and nothing passes.
+ * The kinds of fault:
+ * - `cut` closes both sides of the connection immediately.
+ * - `tear` forwards a part of the server's next data to the client, and then closes the connection.
+ * - `leaveClient` and `leaveServer` half-close the connection, so that only the named side sees the end of the stream.
+ * - `hold` stops forwarding data, and notifies neither side.
  */
 export const troubles = ['cut', 'tear', 'leaveClient', 'leaveServer', 'hold'] as const;
 export type Trouble = (typeof troubles)[number];
@@ -14,13 +17,13 @@ export type Trouble = (typeof troubles)[number];
 interface Line {
   client: Socket;
   server: Socket;
-  /** Bytes that the client still gets. */
+  /** Number of bytes that are still forwarded to the client before the connection is closed. */
   left: number;
   held: boolean;
 }
 
 export class Chaos {
-  /** The most that each piece of data is held back. */
+  /** Maximum random delay for each chunk of data, in milliseconds. */
   delayMs = 0;
   private readonly lines = new Set<Line>();
   private constructor(
@@ -38,11 +41,11 @@ export class Chaos {
     return `http://127.0.0.1:${this.port}`;
   }
 
-  /** Takes connections, at first and after `stop`. */
+  /** Starts accepting connections. It can be called again after `stop`. */
   async open(): Promise<void> {
     await listen(this.listener, this.port);
   }
-  /** As when the server behind it has ended: its connections are lost, and new ones refused. */
+  /** Simulates a server crash: drops all open connections and refuses new ones. */
   stop(): void {
     this.listener.close();
     for (const { client, server } of this.lines) {
@@ -92,12 +95,12 @@ export class Chaos {
     });
   }
 
-  /** Does it to all connections that work; how many there were. */
+  /** Injects the fault into all healthy connections, and returns their number. */
   trouble(kind: Trouble): number {
     const lines = [...this.lines].filter((line) => !line.held && line.left === Infinity);
     for (const line of lines) {
       if (kind === 'cut') {
-        line.client[line.client.writableEnded ? 'destroy' : 'resetAndDestroy'](); // Node never ends one that does both
+        line.client[line.client.writableEnded ? 'destroy' : 'resetAndDestroy'](); // Node hangs on a reset after end()
         line.server.destroy();
       } else if (kind === 'tear') {
         line.left = this.random.int(100);

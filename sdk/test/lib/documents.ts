@@ -1,10 +1,10 @@
-// The code in the documents.
+// Extracts code blocks from the documentation.
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 
 const root = resolve(import.meta.dirname, '../../..');
 
-/** The blocks of a kind, each at the line that it has in the document. */
+/** Returns all code blocks in the language `kind`, padded with blank lines so that they keep their line numbers. */
 export function blocks(path: string, kind: string): string {
   const text = readFileSync(join(root, path), 'utf8');
   let found = '';

@@ -1,4 +1,4 @@
-// What a live query is told, for tests that do without a server.
+// Constructors for live query events, for tests that run without a server.
 import type { BatchControl, Change, Column, ColumnFlag, DataType, InitialDataBatch, Row, SubscriptionAck }
   from '../../client/src/messages.js';
 

@@ -1,10 +1,10 @@
-// An example with a page, started as its README says.
+// Starts an example application that serves a page, using its start.sh as its README describes.
 import { spawn } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import type { Server } from '../../../tests/it/lib/server.js';
 
 export interface Example {
-  /** Of its page. */
+  /** URL of the example's page. */
   url: string;
   isRunning(): boolean;
   stop(): void;

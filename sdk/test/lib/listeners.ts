@@ -1,15 +1,15 @@
-// A program with many clients, each with a live query of app.news, whose rows are numbered from 1 on.
+// A child process with many clients, each with a live query on app.news, whose rows are numbered from 1.
 //
 //   listeners.ts TOKEN CLIENTS URL...
 //
-// It tells its parent what they have heard: when all are ready, and whenever it is asked. Its clients begin at all
-// servers in turn.
+// The process sends a report to its parent when all clients are ready, and after every message from the parent. The
+// clients' initial connections are distributed round-robin over the URLs.
 import { Auth, core, createClient, LogLevel } from '@kalamdb/client';
 
 export interface Heard {
-  /** News, of the client that has the fewest. */
+  /** The lowest number of rows that any client has received. */
   least: number;
-  /** The first few. */
+  /** The first five errors and unexpected events. */
   complaints: unknown[];
 }
 

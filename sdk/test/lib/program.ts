@@ -1,4 +1,4 @@
-// Runs a program of the tests (../generations/lib.ts) where applications run: on other versions of Node, and in a page.
+// Runs a test program (see ../generations/lib.ts) on other versions of Node, or in a browser page.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
@@ -10,16 +10,16 @@ import { bundle, Site } from './browser.js';
 
 const others = resolve(import.meta.dirname, '../../../build/deps/nodes/node_modules');
 
-/** The oldest and the newest Node: their names and paths. */
+/** The names and executable paths of the oldest supported and the newest version of Node, if they are installed. */
 export const nodes = (existsSync(others) ? readdirSync(others) : []).filter((name) => /^node\d/.test(name)).sort()
   .map((name): [string, string] => [name, join(others, name, 'bin/node')]);
 
-/** `program` is a module of sdk/test. */
+/** Returns a script that imports `program`, a module path relative to sdk/test, and then runs the code `then`. */
 const start = (program: string, then: string) => `import * as program from './${program}.js';
   import { runProgram } from './generations/lib.js';
   ${then}`;
 
-/** It must say nothing but that it is done. */
+/** Runs the program with the executable `node`, and asserts that it prints nothing except "done". */
 export async function runOnNode(node: string, program: string, server: Server, ...flags: string[]): Promise<void> {
   const code = start(program,
     'runProgram(program, process.argv[2]!, process.argv[3]!).then(() => console.log("done"));');
@@ -29,7 +29,7 @@ export async function runOnNode(node: string, program: string, server: Server, .
   assert.deepEqual(await run, { stdout: 'done\n', stderr: '' });
 }
 
-/** What the page complained of. */
+/** Runs the program in a page and asserts that it succeeds. Returns the errors that the page has logged. */
 export async function runInPage(browser: Browser, program: string, server: Server): Promise<string[]> {
   const code = start(program, `const [url, token] = location.hash.slice(1).split(',') as [string, string];
     runProgram(program, url, token).then(() => 'done', String).then((end) => (document.title = end));`);

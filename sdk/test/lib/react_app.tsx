@@ -1,4 +1,4 @@
-// Components for react.test.ts, which shows them in a browser and renders them on a server.
+// Components for react.test.ts, which renders them both in a browser and on the server.
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
 import { kTable } from '@kalamdb/orm';
 import { KalamProvider, LiveQueries, LiveQuery, useLiveQuery, useMutationActions } from '@kalamdb/react';
@@ -12,7 +12,7 @@ interface Note {
   id: number;
   body: string;
 }
-/** How often a row was rendered. */
+/** Number of times that rows and lists have been rendered. */
 const counts = { rows: 0, lists: 0 };
 
 const Row = memo(({ row }: { row: Note & { $pending: boolean } }) => {
@@ -73,7 +73,7 @@ const Typed = () => (
   </LiveQueries>
 );
 
-/** It never asks by itself: the rows tell it when. */
+/** Lists an agent's pending changes. The poll interval is an hour, so only a change of the rows triggers a refresh. */
 function Review() {
   const { rows } = useLiveQuery<Note>('SELECT id, body FROM app.own');
   const { pending, status, agents } = usePendingChanges({ refreshOn: rows, everyMs: 3_600_000 });

@@ -1,5 +1,6 @@
-// A table with one live query, for tests that decide what arrives when: events, answers and `synced` wait until `step`
-// lets one of them through. Events keep their order, answers come as they like.
+// A fake table with one live query, for tests that control the order of delivery. Events, write responses and sync
+// acknowledgments are queued until `step` delivers one of them. Events stay in order, but responses can be delivered in
+// any order.
 import { KalamError } from '../../client/src/errors.js';
 import type { LiveEvent, LiveSource } from '../../client/src/live.js';
 import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from '../../client/src/messages.js';
@@ -12,12 +13,12 @@ type Refuses = (kind: string, values: Row, keys: Row) => boolean;
 export class Table implements WatchSource {
   readonly rows: Row[] = [];
   readonly schema: Column[];
-  /** How many subscriptions there are, and have been. */
+  /** `open` is the current number of subscriptions, and `opened` is the total number that have been created. */
   open = 0;
   opened = 0;
-  /** What the last one goes on from. */
+  /** The sequence number from which the latest subscription resumes. */
   from: string | undefined;
-  /** Says whether a write is refused. */
+  /** Returns true if a write should be rejected. */
   refuses: Refuses = () => false;
   readonly tokens = { session: 0, me: 'root' };
   private events: Step[] = [];
@@ -53,19 +54,21 @@ export class Table implements WatchSource {
       this.syncs.add(done);
     }),
   };
-  /** Tells the subscriber something that no write has caused. */
+  /** Queues an event for the current subscriber. */
   tell(event: LiveEvent): void {
     const { hear } = this;
     this.events.push(() => hear?.(event));
   }
 
-  /** Tells these events alone, in the place of all that are on their way. */
+  /** Replaces all queued events with the given ones. */
   hold(...events: LiveEvent[]): void {
     this.events = [];
     events.forEach((event) => this.tell(event));
   }
 
-  /** The connection is lost, and another one has what is missing: all rows, or the events that had not arrived. */
+  /**
+   * Simulates a reconnect, after which the subscriber receives all rows if `resync` is set, or else the missed events.
+   */
   break(resync: boolean): void {
     const missed = this.events.filter((step) => !this.syncs.has(step));
     const syncs = this.events.filter((step) => this.syncs.has(step));
@@ -77,7 +80,9 @@ export class Table implements WatchSource {
     this.events.push(...syncs);
   }
 
-  /** A write, as somebody else does it; those of the watch end here too. */
+  /**
+   * Applies a write and queues its event. Tests call it to simulate another client, and `run` calls it for the watch.
+   */
   commit(kind: string, values: Row, keys: Row): Row | undefined {
     const _seq = String(++this.seq);
     const at = this.rows.findIndex((row) => Object.entries(keys).every(([name, value]) => row[name] === value));
@@ -119,9 +124,9 @@ export class Table implements WatchSource {
     });
   }
 
-  /** Lets something arrive; false when nothing is on its way. */
+  /** Delivers one queued event or response, selected by `pick`. Returns false if nothing is queued. */
   async step(pick: (below: number) => number = () => 0): Promise<boolean> {
-    const others = () => new Promise(setImmediate); // what waits for something else goes on
+    const others = () => new Promise(setImmediate); // lets pending promise callbacks run
     await others();
     const at = pick(this.answers.length + (this.events.length > 0 ? 1 : 0));
     const [step] = at < this.answers.length ? this.answers.splice(at, 1) : this.events.splice(0, 1);
@@ -131,7 +136,7 @@ export class Table implements WatchSource {
   }
   async settle(): Promise<void> {
     while (await this.step()) {
-      // until nothing is left
+      // Repeat until both queues are empty.
     }
   }
 }

@@ -2,7 +2,7 @@ import { createClient, type Client, type ClientOptions } from '../client.js';
 
 export interface KalamDBClient extends Client {}
 
-/** What createClient() makes, as a class. */
+/** The class form of `createClient()`, for older applications. */
 export class KalamDBClient {
   constructor(options: ClientOptions) {
     Object.assign(this, createClient(options));

@@ -1,4 +1,4 @@
-// Texts that events have, by name.
+// Named constants for the strings in subscription events, and the `UserId` type.
 
 export const MessageType = {
   SubscriptionAck: 'subscription_ack',
@@ -11,6 +11,6 @@ export type MessageType = (typeof MessageType)[keyof typeof MessageType];
 export const ChangeType = { Insert: 'insert', Update: 'update', Delete: 'delete' } as const;
 export type ChangeType = (typeof ChangeType)[keyof typeof ChangeType];
 
-/** The id of a user, which no other text is taken for. */
+/** A user id. The type is branded so that other strings cannot be passed by mistake. */
 export type UserId = string & { readonly __brand: 'UserId' };
 export const UserId = (id: string): UserId => id as UserId;

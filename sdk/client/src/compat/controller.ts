@@ -1,4 +1,4 @@
-// The states of one live query. `watch` is its successor.
+// A legacy class that tracks the rows and status of one live query. New code should use `watch`.
 import type { LiveCalls } from '../callbacks.js';
 import type { Unsubscribe } from '../client.js';
 import type { LiveEventsOptions } from '../events.js';
@@ -19,10 +19,12 @@ export interface LiveQueryControllerSnapshot<T = RowData> {
 }
 
 export type LiveQueryControllerListener<T = RowData> = (snapshot: LiveQueryControllerSnapshot<T>) => void;
-/** `dispose()` ends the query, and no signal. */
+/** The options of a subscription without `signal`, because `dispose()` ends the query. */
 export type LiveQueryControllerOptions = Omit<LiveEventsOptions, 'signal'>;
 
 /**
+ * Runs a live query and notifies listeners of its rows and status:
+ *
  *     const query = new LiveQueryController(client, createRawSqlLiveDescriptor('SELECT … FROM chat.messages'));
  *     query.subscribe(({ rows, status }) => render(rows, status));
  *     await query.start();
@@ -30,7 +32,7 @@ export type LiveQueryControllerOptions = Omit<LiveEventsOptions, 'signal'>;
 export class LiveQueryController<T = RowData> {
   #snapshot: LiveQueryControllerSnapshot<T> = { rows: [], loading: false, connected: false, status: 'idle' };
   readonly #listeners = new Set<LiveQueryControllerListener<T>>();
-  /** Of the live query that counts. */
+  /** Aborts the current subscription. */
   #abort = new AbortController();
 
   constructor(
@@ -54,7 +56,10 @@ export class LiveQueryController<T = RowData> {
     this.#listeners.forEach((listener) => listener(this.#snapshot));
   }
 
-  /** Resolves when the server has acknowledged, or refused: then the snapshot has the error. */
+  /**
+   * Starts or restarts the query. Resolves when the server has acknowledged or rejected it; in the second case, the
+   * snapshot contains the error.
+   */
   async start(): Promise<void> {
     this.#abort.abort();
     const { signal } = (this.#abort = new AbortController());

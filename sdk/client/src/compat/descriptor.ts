@@ -1,4 +1,4 @@
-// A live query as a value that is made in one place and started in another.
+// Legacy descriptors, which define a live query separately from the code that starts it.
 import type { LiveGetKey } from '../events.js';
 import { KalamCellValue, type RowData } from '../values/cell.js';
 
@@ -8,7 +8,7 @@ export interface LiveProjectionOrder {
   direction: LiveProjectionDirection;
 }
 
-/** What is done with the rows of a subscription before they are shown. */
+/** The sorting, limit and mapping that the client applies to the rows of a subscription. */
 export interface LiveProjectionPlan<T = unknown> {
   orderBy?: LiveProjectionOrder[];
   limit?: number;
@@ -20,7 +20,7 @@ export interface LiveQueryDescriptor<T = RowData> {
   mode: LiveQueryDescriptorMode;
   name?: string;
   sourceSql: string;
-  /** What is subscribed to. */
+  /** The SQL that is sent to the server. */
   subscriptionSql: string;
   projection: LiveProjectionPlan<T>;
   tableName?: string;
@@ -52,7 +52,7 @@ export function createLiveQueryDescriptor<T = RowData>(input: LiveQueryDescripto
 
 const COLUMN = /^(?:"?[\w$]+"?\.)*"?([\w$]+)"?(?:\s+(asc|desc))?$/i;
 
-/** `created_at DESC, id`; throws for anything but columns. */
+/** Parses a sort order such as `created_at DESC, id`. Throws a `LiveQueryDescriptorError` if a term is not a column. */
 export function parseLiveOrderBy(orderBy: string): LiveProjectionOrder[] {
   return orderBy.split(',').map((term) => term.trim()).filter(Boolean).map((term) => {
     const [, column, direction = 'asc'] = COLUMN.exec(term) ?? [];
@@ -63,7 +63,10 @@ export function parseLiveOrderBy(orderBy: string): LiveProjectionOrder[] {
   });
 }
 
-/** Any SELECT: the server orders and limits its rows. */
+/**
+ * Trims a query and extracts its table name. The SQL is otherwise unchanged, because the server applies ORDER BY and
+ * LIMIT. Throws a `LiveQueryDescriptorError` if it is not a query.
+ */
 export function normalizeLiveSql(sql: string, limit?: number): NormalizedLiveSql {
   const sourceSql = sql.trim().replace(/[;\s]+$/, '');
   if (!/^(select|with|execute)\b/i.test(sourceSql)) {
@@ -86,7 +89,7 @@ function valueOf(row: unknown, column: string): unknown {
     : value.asBigInt() ?? value.asFloat() ?? value.asString();
 }
 
-/** NULL is above everything, as in SQL. */
+/** Compares two values. NULL sorts after all other values, as in SQL. */
 function compare(a: unknown, b: unknown): number {
   return a === b ? 0 : a == null ? (b == null ? 0 : 1) : b == null || a < b ? -1 : a > b ? 1 : 0;
 }

@@ -1,18 +1,18 @@
-// The columns of an answer in an order of one's own.
+// Legacy helpers that reorder the columns of a response.
 import type { QueryResponse } from '../queries.js';
 
-/** Columns of `system.tables`, those first that tell most. */
+/** The columns of `system.tables` in display order, with the most informative first. */
 export const SYSTEM_TABLES_ORDER = [
   'table_id', 'table_name', 'namespace', 'table_type', 'created_at', 'storage_location', 'storage_id',
   'use_user_storage', 'flush_policy', 'schema_version', 'deleted_retention_hours', 'access_level',
 ];
 
-/** The preferred names that there are, in their order, then the others as they stood. */
+/** Returns `names` with the preferred ones first, in the order of `preferred`. The others retain their order. */
 export function sortColumns(names: readonly string[], preferred: readonly string[]): string[] {
   return [...preferred.filter((name) => names.includes(name)), ...names.filter((name) => !preferred.includes(name))];
 }
 
-/** The first result with its columns in this order, its rows as arrays. */
+/** Returns a copy of the response whose first result has the preferred columns first, and its rows as arrays. */
 export function normalizeQueryResponse(response: QueryResponse, preferred: readonly string[]): QueryResponse {
   const [first, ...others] = response.results ?? [];
   if (!first?.schema) {

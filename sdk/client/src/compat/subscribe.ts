@@ -1,4 +1,4 @@
-// The names that `live` and `liveEvents` had before, and what was told of subscriptions.
+// Legacy aliases of `live` and `liveEvents`, and methods that report on subscriptions.
 import type { LiveCalls } from '../callbacks.js';
 import type { Unsubscribe } from '../client.js';
 import type { LiveEventsOptions, LiveOptions, SubscriptionEvent } from '../events.js';
@@ -10,9 +10,9 @@ import type { SeqId } from '../values/seq.js';
 import { LiveQueryController, type LiveQueryControllerOptions } from './controller.js';
 import type { LiveQueryDescriptor } from './descriptor.js';
 
-/** A message of `subscribeRows`. */
+/** A subscription message as `subscribeRows` delivers it. */
 export class KalamChange<T extends object = Record<string, unknown>> {
-  /** `insert`, `update`, `delete`, or the message's type. */
+  /** `insert`, `update` or `delete` for a change, and otherwise the type of the message. */
   readonly type: string;
   readonly rows: KalamRow<T>[];
   readonly oldValues: KalamRow<T>[];
@@ -38,7 +38,7 @@ export interface OlderLiveCalls {
   isSubscribedTo(tableOrSql: string): boolean;
   getLastSeqId(id: string): SeqId | undefined;
   getLastVersionId(id: string): SeqId | undefined;
-  /** No effect: the server sends every batch by itself. */
+  /** Has no effect, because the server sends all batches automatically. */
   requestNextBatch(id: string): Promise<void>;
   createLiveQueryController<T = RowData>(
     descriptor: LiveQueryDescriptor<T>, options?: LiveQueryControllerOptions): LiveQueryController<T>;
@@ -46,7 +46,7 @@ export interface OlderLiveCalls {
 
 export function createOlderLiveCalls(calls: LiveCalls, wrapRow: QueryCalls['wrapRow']): OlderLiveCalls {
   function all(table: string): string {
-    tableParts(table); // throws for anything but a name
+    tableParts(table); // validates the name and throws if it is not a table name
     return `SELECT * FROM ${table}`;
   }
   const liveTable: OlderLiveCalls['liveTable'] = async (table, ...more) => calls.live(all(table), ...more);

@@ -1,4 +1,4 @@
-// Types by the names that applications import. Where a name means the same as one of ours, it is an alias.
+// Type names that older applications import. Most are aliases of current types.
 import type { Unsubscribe } from '../client.js';
 import type { LiveEventsOptions, LiveOptions, SubscriptionEvent as ServerMessage } from '../events.js';
 import type { BatchControl, Column, ColumnFlag, DataType, Health, User } from '../messages.js';
@@ -34,7 +34,7 @@ export type LiveRowsCallback<T> = LiveCallback<T>;
 
 export type LiveEventsCallback = (event: ServerMessage) => void;
 export type SubscriptionCallback = LiveEventsCallback;
-/** For who knows the rows. */
+/** A callback for subscription events whose rows have the type `T`. */
 export type TypedLiveEventsCallback<T extends object> =
   (event: Omit<ServerMessage, 'rows' | 'old_values'> & { rows?: T[]; old_values?: T[] }) => void;
 export type TypedSubscriptionCallback<T extends object> = TypedLiveEventsCallback<T>;

@@ -1,22 +1,23 @@
+// `KalamCellValue`, the cell type of the rows that `queryAll`, `live` and `liveEvents` return.
 import type { Column, DataType } from '../messages.js';
 import { parsed, toBigInt, toBytes, toDate, toDay, toNumber, toTime } from './convert.js';
 import { byColumn } from './columns.js';
 import { FileRef } from './file.js';
 import { SeqId } from './seq.js';
 
-/** What JSON can say. Like the result of JSON.parse it can be assigned to whatever the program knows it to be. */
+/** Any JSON value. Like the result of JSON.parse, it is assignable to every type. */
 export type JsonValue = any;
 
 /**
- * One cell of a row. Each accessor gives null for NULL, and for what it cannot read.
+ * One cell of a row. The `as…` accessors return null if the value is NULL or cannot be converted.
  *
- * A number is a time in the unit of the column's type; where that is not known, in microseconds or milliseconds,
- * whichever is nearer to today.
+ * The date accessors interpret a number in the unit of the column's type. If the type is unknown, `asDate` reads a
+ * number from 1e14 on as microseconds since 1970, and a smaller one as milliseconds.
  */
 export class KalamCellValue {
   private constructor(
     private readonly value: JsonValue,
-    /** Of the column, where the server has told it. */
+    /** The column's type, if the server has reported it. */
     readonly type?: DataType,
   ) {}
 
@@ -24,18 +25,18 @@ export class KalamCellValue {
     return value instanceof KalamCellValue ? value : new KalamCellValue(value ?? null, type);
   }
 
-  /** As the server has sent it. */
+  /** Returns the raw JSON value that the server sent. */
   toJson(): JsonValue {
     return this.value;
   }
   asJson(): JsonValue {
     return this.value;
   }
-  /** So that JSON.stringify(row) is the row. */
+  /** Returns the raw value, so that JSON.stringify(row) produces plain JSON. */
   toJSON(): JsonValue {
     return this.value;
   }
-  /** So that console.log(row) shows the row, on Node. */
+  /** Makes console.log(row) print the raw values in Node. */
   [Symbol.for('nodejs.util.inspect.custom')](
     _depth: number, options: unknown, inspect: (value: unknown, options: unknown) => string,
   ): string {
@@ -64,11 +65,11 @@ export class KalamCellValue {
     return Array.isArray(this.value);
   }
 
-  /** Objects and arrays as JSON. */
+  /** Returns the value as a string. Objects and arrays are formatted as JSON. */
   asString(): string | null {
     return this.isNull() ? null : typeof this.value === 'object' ? JSON.stringify(this.value) : String(this.value);
   }
-  /** Fractions are cut. A BIGINT above 2^53 is rounded: see asBigInt. */
+  /** Returns the value truncated to an integer. A BIGINT above 2^53 is rounded, so use `asBigInt` for those. */
   asInt(): number | null {
     const n = this.asFloat();
     return n === null || !Number.isFinite(n) ? null : Math.trunc(n);
@@ -90,7 +91,7 @@ export class KalamCellValue {
     const n = toBigInt(this.value);
     return n === null ? null : SeqId.from(n);
   }
-  /** Text, with every digit. */
+  /** Returns a number as a string, which preserves all of its digits. */
   asDecimal(): string | null {
     return toNumber(this.value) === null ? null : String(this.value);
   }
@@ -102,11 +103,11 @@ export class KalamCellValue {
   asDate(): Date | null {
     return toDate(this.value, this.type);
   }
-  /** The day alone, as its midnight in UTC. */
+  /** Returns the date without its time, as midnight UTC. */
   asDateOnly(): Date | null {
     return toDay(this.value, this.type);
   }
-  /** `10:11:12` or `10:11:12.000120` */
+  /** Returns a time of day, such as `10:11:12` or `10:11:12.000120`. */
   asTimeString(): string | null {
     return toTime(this.value);
   }
@@ -135,10 +136,10 @@ export class KalamCellValue {
   }
 }
 
-/** A row, by column. */
+/** A row as an object that maps column names to cells. */
 export type RowData = Record<string, KalamCellValue>;
 
-/** Makes rows of cells, of rows with these columns. */
+/** Returns a function that converts a raw row with these columns to a row of cells. */
 export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCellValue.from);
 
 export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);

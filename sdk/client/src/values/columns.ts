@@ -1,10 +1,11 @@
+// Helpers that convert rows from the wire formats to objects.
 import type { LiveEvent } from '../live.js';
 import type { Cell, Column, DataType, Row } from '../messages.js';
 
 /**
- * Makes objects of rows with these columns, each value by `convert`. Rows are arrays over HTTP and objects over the
- * WebSocket, where some have fewer columns, or `_prev_seq` besides. Columns that are there for the order alone are left
- * out.
+ * Returns a function that converts a raw row to an object, applying `convert` to each value. Rows are arrays over HTTP.
+ * Over the WebSocket they are objects, which can lack columns or include `_prev_seq`. Columns that are sent only for
+ * sorting are omitted.
  */
 export function byColumn<V>(
   schema: readonly Column[] = [], convert: (value: Cell, type?: DataType) => V,
@@ -26,7 +27,7 @@ export function byColumn<V>(
   };
 }
 
-/** An event with other rows in the place of its own. */
+/** Returns a copy of an event with `change` applied to each of its `rows` and `old_values`. */
 export const withRows = (event: LiveEvent, change: (row: Row) => unknown): object => ({
   ...event,
   ...('rows' in event && { rows: event.rows.map(change) }),

@@ -1,5 +1,5 @@
-// From what the server sends to JavaScript's own values; null for what does not fit. docs/sql.md says how each type is
-// written. Where the type of the column is not known, the value itself has to tell.
+// Converts values from the server's JSON format to JavaScript types, or to null if a value cannot be converted.
+// docs/reference/types.md describes the types. If the column's type is unknown, it is inferred from the value.
 import { parseJson } from '../json.js';
 import type { DataType } from '../messages.js';
 
@@ -7,7 +7,10 @@ const DAY_MS = 86_400_000;
 const isTimestamp = (type?: DataType) => type === 'Timestamp' || type === 'DateTime';
 const valid = (date: Date) => isNaN(+date) ? null : date;
 
-/** Numbers, also such as are written as text; `NaN` and infinities have no other way. */
+/**
+ * Converts a number or a numeric string. The server sends NaN and the infinities as strings, because JSON cannot
+ * represent them.
+ */
 export function toNumber(value: unknown): number | null {
   const n = typeof value === 'number' || (typeof value === 'string' && value.trim()) ? Number(value) : null;
   return n !== n && value !== 'NaN' ? null : n;
@@ -19,37 +22,45 @@ export function toBigInt(value: unknown): bigint | null {
     : null;
 }
 
-/** Of microseconds, rounded down. As text they may have more digits than a number. */
+/**
+ * Converts microseconds to milliseconds, rounding down. `n` is `value` as a number; a string `value` is used instead
+ * because it may have more digits.
+ */
 function toMillis(value: unknown, n: number): number {
   const us = typeof value === 'string' && toBigInt(value);
   return us ? Number((us < 0 ? us - 999n : us) / 1000n) : Math.floor(n / 1000);
 }
 
-/** Of a timestamp in microseconds or milliseconds, of a DATE, or of ISO text. */
+/** Converts a timestamp in microseconds or milliseconds, a DATE, or an ISO string to a `Date`. */
 export function toDate(value: unknown, type?: DataType): Date | null {
   if (type === 'Date') {
     return toDay(value);
   }
   const n = toNumber(value);
   if (n !== null) {
-    // 1e14 is the year 5138 in milliseconds, and 1973 in microseconds.
+    // Without a type, the magnitude decides the unit: 1e14 is the year 5138 in milliseconds, but 1973 in microseconds.
     return valid(new Date(isTimestamp(type) || Math.abs(n) >= 1e14 ? toMillis(value, n) : n));
   }
   const text = String(value);
   if (!/^\d{4}-\d\d-\d\d/.test(text)) {
     return null;
   }
-  // A time without a zone is the server's, and that is UTC; JavaScript takes it for a local one.
+  // The server's times are in UTC, but JavaScript would parse a time without a zone as local time.
   return valid(new Date(/^.{10}[T ][\d:.]+$/.test(text) ? `${text.replace(' ', 'T')}Z` : text));
 }
 
-/** Midnight in UTC, of days since 1970, a timestamp, or a text that begins with a date. */
+/**
+ * Returns midnight UTC of a day, which is given as days since 1970, a timestamp, or a string that starts with a date.
+ */
 export function toDay(value: unknown, type?: DataType): Date | null {
   const days = isTimestamp(type) ? (toDate(value, type)?.getTime() ?? NaN) / DAY_MS : toNumber(value);
   return days === null ? toDate(String(value).slice(0, 10)) : valid(new Date(Math.floor(days) * DAY_MS));
 }
 
-/** `10:11:12` or `10:11:12.000120`, from microseconds since midnight. */
+/**
+ * Formats microseconds since midnight as `10:11:12` or `10:11:12.000120`. A string in that format is returned
+ * unchanged.
+ */
 export function toTime(value: unknown): string | null {
   if (typeof value === 'string') {
     return /^\d\d:\d\d(:\d\d(\.\d+)?)?$/.test(value) ? value : null;
@@ -62,7 +73,7 @@ export function toTime(value: unknown): string | null {
     (rest ? `.${String(rest).padStart(6, '0')}` : '');
 }
 
-/** An array of numbers, or base64. */
+/** Converts an array of byte values or a base64 string to bytes. */
 export function toBytes(value: unknown): Uint8Array | null {
   if (typeof value === 'string') {
     try {
@@ -76,7 +87,7 @@ export function toBytes(value: unknown): Uint8Array | null {
     : null;
 }
 
-/** What a text says as JSON, and what is no text as it is; undefined for other texts. */
+/** Parses a string as JSON, and returns undefined if it is invalid. Any other value is returned unchanged. */
 export function parsed(value: unknown): unknown {
   if (typeof value !== 'string') {
     return value;

@@ -1,33 +1,34 @@
+// `FileRef`, the value of a FILE column.
 import { parsed } from './convert.js';
 
 /** The value of a FILE column. */
 export interface FileRefData {
   id: string;
-  /** The folder that it lies in. */
+  /** The subdirectory in which the file is stored, such as `f0001`. */
   sub: string;
-  /** What it was called when it was sent. */
+  /** The original file name from the upload. */
   name: string;
-  /** In bytes. */
+  /** The file size in bytes. */
   size: number;
   mime: string;
   sha256: string;
   shard?: number;
 }
 
-/** Where the row of a file is. */
+/** The server and table of the row that refers to a file. A download URL needs both. */
 export interface FileRefContext {
   baseUrl: string;
   namespace: string;
   table: string;
 }
 
-/** A file that a row refers to. */
+/** A reference to a stored file, with its metadata. */
 export class FileRef {
   constructor({ id, sub, name, size, mime, sha256, shard }: FileRefData) {
     Object.assign(this, { id, sub, name, size, mime, sha256 }, shard != null && { shard });
   }
 
-  /** From the object or its JSON text; null for anything else. */
+  /** Creates a FileRef from a `FileRefData` object or its JSON text. Returns null for any other value. */
   static from(value: unknown): FileRef | null {
     const data = parsed(value) as FileRefData | null | undefined;
     return typeof data?.id === 'string' && typeof data.sub === 'string' && typeof data.name === 'string'
@@ -43,7 +44,7 @@ export class FileRef {
     return `${baseUrl.replace(/\/+$/, '')}/api/v1/files/${path}`;
   }
 
-  /** The name that it has on the server: `7301-cat-photo.png`. */
+  /** Returns the file's name in the server's storage, such as `7301-cat-photo.png`. */
   storedName(): string {
     const [, stem, extension] = /^(.*?)(?:\.([^.]*))?$/s.exec(this.name)!;
     const slug = stem.toLowerCase().replace(/[\s_]/g, '-').replace(/[^\w-]/g, '').slice(0, 50)
@@ -51,12 +52,12 @@ export class FileRef {
     const end = /^[a-z\d]{1,10}$/i.test(extension ?? '') ? extension.toLowerCase() : 'bin';
     return `${this.id}${slug && '-'}${slug}.${end}`;
   }
-  /** Where it lies in the folder of its table. */
+  /** Returns the file's path relative to the directory of its table. */
   relativePath(): string {
     return `${this.shard === undefined ? '' : `shard-${this.shard}/`}${this.sub}/${this.storedName()}`;
   }
 
-  /** `1.5 MB` */
+  /** Returns the size for display, such as `1.5 MB`. The units are powers of 1024. */
   formatSize(): string {
     const power = Math.min(Math.floor(Math.log2(this.size || 1) / 10), 4);
     return `${(this.size / 1024 ** power).toFixed(power && 1)} ${['B', 'KB', 'MB', 'GB', 'TB'][power]}`;
@@ -74,7 +75,7 @@ export class FileRef {
   isPdf(): boolean {
     return this.mime === 'application/pdf';
   }
-  /** `Image`, `Video`, `Audio`, `PDF Document`, or such as `ZIP File`. */
+  /** Returns the file type for display: `Image`, `Video`, `Audio`, `PDF Document`, or a name such as `ZIP File`. */
   getTypeDescription(): string {
     const [kind, format] = this.mime.split('/');
     return /^(image|video|audio)$/.test(kind) ? kind[0].toUpperCase() + kind.slice(1)
@@ -86,14 +87,14 @@ export class FileRef {
   toObject(): FileRefData {
     return { ...this };
   }
-  /** What a FILE column takes as its value. */
+  /** Returns the reference as JSON text, which can be written to a FILE column. */
   toJson(): string {
     return JSON.stringify(this);
   }
 }
 export interface FileRef extends Readonly<FileRefData> {}
 
-/** A file that knows its table. */
+/** A FileRef that is bound to its server and table, so that it can build its download URL without arguments. */
 export class BoundFileRef extends FileRef {
   readonly #context: FileRefContext;
 
@@ -105,7 +106,7 @@ export class BoundFileRef extends FileRef {
   downloadUrl(): string {
     return this.getDownloadUrl(this.#context.baseUrl, this.#context.namespace, this.#context.table);
   }
-  /** The same without the server's address. */
+  /** Returns the path of the download URL, without the server's address. */
   relativeUrl(): string {
     return this.getDownloadUrl('', this.#context.namespace, this.#context.table);
   }

@@ -1,15 +1,15 @@
-// Rows in JavaScript's own values, as `kalam types` describes them.
+// Converts rows to plain JavaScript values, with the types that `kalam types` generates.
 import type { Cell, Column, DataType, Row } from '../messages.js';
 import { byColumn } from './columns.js';
 import { parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
 import { FileRef } from './file.js';
 
 export interface PlainOptions {
-  /** What a BIGINT becomes: text, which JSON can hold, or BigInt. */
+  /** The JavaScript type of BIGINT values. The default is `string`, which can be serialized as JSON. */
   bigint?: 'string' | 'bigint';
 }
 
-/** One cell of a column of that type. */
+/** Converts one raw cell to the JavaScript value for its column type. NULL becomes null. */
 export function plainValue(value: Cell, type?: DataType, options: PlainOptions = {}): unknown {
   if (value === null) {
     return null;
@@ -19,7 +19,7 @@ export function plainValue(value: Cell, type?: DataType, options: PlainOptions =
       return options.bigint === 'bigint' ? toBigInt(value) : value;
     case 'Float':
     case 'Double':
-      return Number(value); // NaN and infinities come as text
+      return Number(value); // NaN and the infinities arrive as strings
     case 'Timestamp':
     case 'DateTime':
       return toDate(value, type);
@@ -38,7 +38,7 @@ export function plainValue(value: Cell, type?: DataType, options: PlainOptions =
   }
 }
 
-/** Makes typed objects of rows with these columns. */
+/** Returns a function that converts a raw row with these columns to an object of plain values. */
 export function plain<T = Record<string, unknown>>(
   schema: readonly Column[], options: PlainOptions = {},
 ): (row: readonly Cell[] | Row) => T {

@@ -4,15 +4,15 @@ import { BoundFileRef, type FileRef, type FileRefContext } from './file.js';
 
 const toValues = byColumn([], (value) => (value instanceof KalamCellValue ? value.toJson() : value) as unknown);
 
-/** A row that knows its table, so that its files have addresses. */
+/** A row that is bound to its server and table, so that its files have download URLs. */
 export class KalamRow<T extends object = Record<string, unknown>> {
-  /** The values as the server has sent them. */
+  /** The row's raw values, as the server sent them. */
   readonly data: T;
   readonly #row: Record<string, unknown>;
   readonly #context: FileRefContext;
   #cells?: RowData;
 
-  /** Of values or of cells. */
+  /** `row` can contain raw values or `KalamCellValue` cells. */
   constructor(row: T | RowData, context: FileRefContext) {
     this.#row = row as Record<string, unknown>;
     this.#context = context;
@@ -22,7 +22,7 @@ export class KalamRow<T extends object = Record<string, unknown>> {
   get typedData(): RowData {
     return (this.#cells ??= wrapRowMap(this.#row));
   }
-  /** NULL for a column that the row has not. */
+  /** Returns the cell of a column, or a NULL cell if the row has no such column. */
   cell(column: keyof T): KalamCellValue {
     return this.typedData[column as string] ?? KalamCellValue.from(null);
   }
@@ -38,6 +38,6 @@ export function wrapRows<T extends object = Record<string, unknown>>(
   return rows.map((row) => new KalamRow<T>(row, context));
 }
 
-/** Of a cell, or of what the server has sent for it. */
+/** Returns the file reference in a cell or a raw value, or null if it contains none. */
 export const parseFileRef = (value: unknown): FileRef | null => KalamCellValue.from(value).asFile();
 export const parseFileRefs = (values: readonly unknown[]): FileRef[] => values.flatMap((v) => parseFileRef(v) ?? []);

@@ -1,11 +1,11 @@
 import { toBigInt } from './convert.js';
 
 /**
- * A `_seq`: the place of a change among all changes of the server, and where a live query can resume from. It holds the
- * time of the change in its upper bits, then the node that made it, then a count.
+ * A `_seq` value: the position of a change among all changes on the server, from which a live query can resume. From
+ * the highest bits down, it contains a timestamp in milliseconds, a 10-bit node id and a 12-bit counter.
  */
 export class SeqId {
-  /** What times are counted from: 2024-01-01, in milliseconds since 1970. */
+  /** The epoch of the timestamp, 2024-01-01, in milliseconds since 1970. */
   static readonly EPOCH = 1704067200000n;
 
   private constructor(private readonly value: bigint) {}
@@ -25,14 +25,14 @@ export class SeqId {
   toBigInt(): bigint {
     return this.value;
   }
-  /** Rounded above 2^53, as all of today's are: do not resume from it. */
+  /** Returns the value as a number. Current values exceed 2^53 and are rounded, so do not resume from the result. */
   toNumber(): number {
     return Number(this.value);
   }
   toString(): string {
     return String(this.value);
   }
-  /** Text, unless a number holds it exactly. */
+  /** Returns a number if that is exact, and otherwise a string. */
   toJSON(): string | number {
     return Number.isSafeInteger(this.toNumber()) ? this.toNumber() : this.toString();
   }
