@@ -1,4 +1,5 @@
-/* The configured cluster: who its servers are, and joining them. */
+/* Cluster setup: parses cluster.peers, prepares the data directory, joins the cluster, and implements
+ * --cluster-recover. */
 #include "cluster/members.h"
 #include "server/server.h"
 
@@ -10,7 +11,8 @@
 
 bool kl_server_is_clustered(const struct kl_config *c) { return c->cluster_peers.count > 0; }
 
-/* "2@10.0.0.2:9188@http://10.0.0.2:8080", changed in place. A variable has several, with ; between them. */
+/* Parses one peer, such as "2@10.0.0.2:9188@http://10.0.0.2:8080". Splits `text` in place, and *ret points into it.
+ * Returns false if the entry is malformed. */
 static bool read_peer(char *text, struct kl_cluster_peer *ret) {
     char *rpc = strchr(text, '@'), *api = rpc != NULL ? strchr(rpc + 1, '@') : NULL;
     int64_t node;
@@ -24,7 +26,8 @@ static bool read_peer(char *text, struct kl_cluster_peer *ret) {
     return ok && rpc[0] != '\0' && api[0] != '\0';
 }
 
-/* Of the configured texts, which stay in `texts`. */
+/* Parses cluster.peers into `peers`, omitting this node. A list item can contain several peers separated by semicolons,
+ * as in the environment variable. The addresses in `peers` point into `texts`. */
 static enum kl_rc read_peers(
     const struct kl_config *c, struct kl_buf *texts, struct kl_cluster_peer *peers, size_t *ret_n, struct kl_err *err) {
     *ret_n = 0;
@@ -43,12 +46,13 @@ static enum kl_rc read_peers(
                 "cluster.peers: %s is no server: write id@host:port@url, as in 2@10.0.0.2:9188@http://10.0.0.2:8080",
                 given);
         }
-        *ret_n += peers[*ret_n].node != c->cluster_node_id; /* shared_config.c has taken its own addresses from there */
+        /* Skip this node's entry; config_shared.c has already taken its addresses from it. */
+        *ret_n += peers[*ret_n].node != c->cluster_node_id;
     }
     return KL_OK;
 }
 
-/* Before anything is made on the disk. */
+/* Runs first at startup, so that an invalid configuration creates nothing on disk. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) {
     struct kl_cluster_peer peers[PEERS_MAX];
     struct kl_buf texts = {0};
@@ -83,13 +87,15 @@ static enum kl_rc remove_old(const struct kl_config *c, const char *name, struct
                                         : kl_fail(err, KL_E_IO, "cannot remove %s, which is of an earlier store", path);
 }
 
-/* Graphs of vectors and copies of remote files were made from the old store, and may hold what was erased since. */
+/* Removes the vector indexes and the cached copies of remote files. They were derived from the previous store, and may
+ * contain data that has since been erased. */
 static enum kl_rc remove_derived(const struct kl_config *c, struct kl_err *err) {
     KL_TRY(remove_old(c, "vectors", err));
     return remove_old(c, "cache", err);
 }
 
-/* A large commit that a crash has left half done is finished with the store's own log, which ends here. */
+/* Opens and closes a standalone store with its write-ahead log enabled, which completes any large commit that a crash
+ * interrupted. In a cluster, the store does not use that log. */
 static enum kl_rc end_own_log(struct kl_store_options o, struct kl_err *err) {
     struct kl_store *store;
     o.no_log = false;
@@ -104,7 +110,9 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
         KL_TRY(remove_derived(c, err));
         return kl_cluster_install(folder, o->path, err);
     }
-    if (o->no_log && !has(c, "rocksdb")) { /* no erasure has waited for a new member; others have the valid exports */
+    if (o->no_log && !has(c, "rocksdb")) {
+        /* A new node starts without a store. No erasure has waited for it, so leftover files may contain erased data.
+         * The other nodes have the valid exports. */
         KL_TRY(remove_derived(c, err));
         return remove_old(c, "exports", err);
     }
@@ -113,7 +121,8 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
                : KL_OK;
 }
 
-/* The store of a single server that has founded a cluster says so only when it has been written out. */
+/* Also checks for raft/base, because the store of a standalone server that has founded a cluster records its log
+ * position only after it has been flushed. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) {
     struct kl_position at;
     enum kl_rc rc = kl_commit_log_applied(s->store, &at, err);
@@ -128,8 +137,10 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
     return KL_OK;
 }
 
-/* The leader's value counts for all, or each server's for the same data; a lease rests on the election timeout of the
- * others. auth.jwt_secret is not here: servers with different ones do not connect, except while it is changed. */
+/* Settings that must be equal on all nodes. Either the leader's value applies to the whole cluster, or every node
+ * applies its own value to the same data. The leader's lease also depends on the election timeout of the other nodes.
+ * auth.jwt_secret is not listed, because nodes with different secrets cannot connect, except while the secret is being
+ * rotated. */
 static const char *const equal_settings[] = {"storage.credentials_secret", "auth.root_password",
     "auth.jwt_trusted_issuers", "auth.jwt_expiry_hours", "oauth.enabled", "oauth.auto_provision",
     "retention.default_deleted_retention_hours", "retention.dba_stats_retention_days",
@@ -137,6 +148,7 @@ static const char *const equal_settings[] = {"storage.credentials_secret", "auth
     "flush.default_time_interval", "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes",
     "limits.user_storage_bytes", "limits.anonymous_storage_bytes", "cluster.election_timeout_ms"};
 
+/* Returns the first 64 bits of the SHA-256 of "key=value", which lets nodes compare a setting without revealing it. */
 static uint64_t digest_value(const struct kl_config *c, const struct kl_config_key *key) {
     uint8_t digest[SHA256_DIGEST_LENGTH];
     struct kl_buf text = {0};
@@ -163,7 +175,7 @@ static struct kl_cluster_setting digest_setting(const struct kl_config *c, const
     return (struct kl_cluster_setting){.name = name, .digest = digest_value(c, key)};
 }
 
-/* A sum, since their order does not matter. */
+/* Returns one digest for the keys of all identity providers. It is a sum, so that their order does not matter. */
 static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
     struct kl_cluster_setting s = {.name = "oauth.providers"};
     char name[KL_CONFIG_KEY_MAX];

@@ -1,12 +1,13 @@
-/* Loading the configuration.
+/* Loads the configuration.
  *
- * Layers, each over the one before: defaults of api/config.def, the TOML file, KALAMDB_* variables,
- * the command line. Every value is checked against its key when it is set (config_value.c) and all
- * together at the end (config_check.c), so that a bad file value is an error even where a variable
- * hides it. Unknown keys stop the start; a known key that means nothing here gives one warning; an
- * empty variable counts as not set. Warnings are collected: the log is not configured yet.
+ * Each layer overrides the previous ones: the defaults in api/config.def, the TOML file, KALAMDB_* environment
+ * variables, and the command line. A value is validated when it is set (config_value.c), so an invalid value in the
+ * file is an error even if a variable overrides it. At the end, all values are validated together (config_check.c).
  *
- * Runs once, on the main thread, before any other starts. The result is immutable. */
+ * An unknown key in the file is an error. A known key that has no effect produces one warning. An empty variable counts
+ * as unset. Warnings are collected instead of logged, because the log is not configured yet.
+ *
+ * The first load runs on the main thread before any other thread starts. The result is immutable. */
 #include "server/config_internal.h"
 #include <errno.h>
 #include <stdio.h>
@@ -17,7 +18,7 @@
 #define ARENA_LIMIT (16u << 20)
 #define PATH_LIMIT 4096
 
-/* ---- the file ---- */
+/* ---- configuration file ---- */
 
 static enum kl_rc unknown_key(struct kl_config_loader *l, const struct kl_config_origin *origin) {
     const char *nearest = kl_config__nearest(kl_slice_str(l->path.data));
@@ -50,6 +51,8 @@ static enum kl_rc set_other(struct kl_config_loader *l, const struct kl_config_o
     return KL_OK;
 }
 
+/* TOML callback that applies one section header or value. Treats [authentication] as an alias of [auth], and fails if
+ * the key is unknown. */
 static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml *value) {
     struct kl_config_loader *l = ctx;
     struct kl_config_origin origin = {.file = l->config->file, .line = value->line};
@@ -58,7 +61,7 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
     kl_buf_clear(&l->path);
     kl_buf_puts(&l->path, renamed ? "auth" : "");
     kl_buf_puts(&l->path, renamed ? path + long_name : path);
-    kl_buf_putc(&l->path, '\0'); /* for messages */
+    kl_buf_putc(&l->path, '\0'); /* NUL-terminated for use in messages */
     struct kl_slice name = kl_slice_str(l->path.data);
     const struct kl_config_key *key = kl_config__find(name);
     if (key != NULL) {
@@ -80,6 +83,7 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
                                               origin.file, origin.line, l->path.data, kl_toml_type_name(value->type));
 }
 
+/* Appends the contents of the file to `out`. Fails with KL_E_TOO_LARGE if they exceed the buffer's limit. */
 static enum kl_rc read_file(const char *path, struct kl_buf *out, struct kl_err *err) {
     FILE *f = fopen(path, "re");
     if (f == NULL) {
@@ -98,6 +102,7 @@ static enum kl_rc read_file(const char *path, struct kl_buf *out, struct kl_err 
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "%s: is longer than %u bytes", path, KL_TOML_MAX_BYTES) : KL_OK;
 }
 
+/* Reads the TOML file and applies its values. */
 static enum kl_rc load_file(struct kl_config_loader *l, const char *path) {
     l->config->file = kl_arena_dup(&l->config->arena, kl_slice_str(path)).ptr;
     if (l->config->file == NULL) {
@@ -107,20 +112,20 @@ static enum kl_rc load_file(struct kl_config_loader *l, const char *path) {
     kl_buf_init(&text, KL_TOML_MAX_BYTES);
     enum kl_rc rc = read_file(path, &text, l->err);
     if (rc == KL_OK) {
-        struct kl_err syntax = {0}; /* of the parser; load_member says for itself where it is */
+        struct kl_err syntax = {0}; /* for parser errors only; load_member reports its own errors with file and line */
         rc = kl_toml_parse(kl_buf_view(&text), load_member, l, &syntax);
         if (syntax.rc != KL_OK) {
             kl_fail(l->err, rc, "%s: %s", path, syntax.msg);
         }
     }
     if (text.data != NULL) {
-        explicit_bzero(text.data, text.cap); /* it may have held secrets */
+        explicit_bzero(text.data, text.cap); /* the file may contain secrets */
     }
     kl_buf_deinit(&text);
     return rc;
 }
 
-/* A secret that every user of the machine can read is none. */
+/* Warns if a secret is configured and the configuration file is world-readable. */
 static void warn_if_readable(struct kl_config_loader *l) {
     struct stat st;
     const struct kl_config *c = l->config;
@@ -134,7 +139,7 @@ static void warn_if_readable(struct kl_config_loader *l) {
     }
 }
 
-/* ---- the environment ---- */
+/* ---- environment ---- */
 
 static enum kl_rc load_other_variable(
     struct kl_config_loader *l, const struct kl_config_other *other, const char *name, const char *value) {
@@ -150,6 +155,9 @@ static enum kl_rc load_other_variable(
     return KL_OK;
 }
 
+/* Applies one "NAME=value" entry of the environment, if it is a nonempty KALAMDB_* variable. If `others` is false,
+ * handles only the primary variables of active keys. If it is true, handles all the rest, and warns about likely
+ * misspellings. */
 static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, bool others) {
     const char *equals = strchr(entry, '=');
     if (equals == NULL || equals[1] == '\0' || strncmp(entry, "KALAMDB_", 8) != 0) {
@@ -179,8 +187,8 @@ static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, b
     return KL_OK;
 }
 
-/* Second names first, so that the first name of a key wins whatever the order of the environment.
- */
+/* Applies the environment in two passes, aliases first, so that a key's primary variable takes precedence regardless of
+ * the order of the entries. */
 static enum kl_rc load_env(struct kl_config_loader *l, char *const *env) {
     for (int pass = 0; env != NULL && pass < 2; pass++) {
         for (char *const *entry = env; *entry != NULL; entry++) {
@@ -190,9 +198,9 @@ static enum kl_rc load_env(struct kl_config_loader *l, char *const *env) {
     return KL_OK;
 }
 
-/* ---- the command line ---- */
+/* ---- command line ---- */
 
-/* HOST:PORT, with an IPv6 host in brackets. */
+/* Sets server.host and server.port from --listen HOST:PORT. An IPv6 host must be in brackets. */
 static enum kl_rc load_listen(struct kl_config_loader *l, const char *listen) {
     const char *colon = strrchr(listen, ':');
     const char *host = listen;
@@ -201,7 +209,7 @@ static enum kl_rc load_listen(struct kl_config_loader *l, const char *listen) {
         host++;
         len -= 2;
     } else if (memchr(host, ':', len) != NULL) {
-        len = 0; /* an IPv6 address without brackets: where does the port begin? */
+        len = 0; /* reject an IPv6 address without brackets, because its port is ambiguous */
     }
     if (len == 0 || len > 253) {
         return kl_fail(l->err, KL_E_INVALID_INPUT,
@@ -223,7 +231,7 @@ static enum kl_rc load_args(struct kl_config_loader *l, const struct kl_config_s
     return source->listen != NULL ? load_listen(l, source->listen) : KL_OK;
 }
 
-/* ---- all of it ---- */
+/* ---- loading all layers ---- */
 
 static enum kl_rc load_defaults(struct kl_config_loader *l) {
     size_t count;
@@ -235,8 +243,9 @@ static enum kl_rc load_defaults(struct kl_config_loader *l) {
     return KL_OK;
 }
 
-/* The defaults fit a process that may have 4 GiB. With less, the budgets that nobody has set shrink in proportion. With
- * more, the caches of rows and blocks grow in proportion: they take memory only as they fill. */
+/* Scales the memory budgets that were not set explicitly. The defaults assume a memory limit of 4 GiB. With less
+ * memory, all budgets shrink in proportion. With more, the partition, archive and block caches grow in proportion,
+ * which is safe because they allocate memory only as they fill. */
 static void fit_memory(struct kl_config_loader *l, uint64_t memory_bytes) {
     const int64_t enough_mib = 4096, all_mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)1 << 20);
     struct kl_config *c = l->config;
@@ -312,7 +321,7 @@ static bool find_beside_program(const char *name, char *ret_path, size_t size) {
 }
 
 bool kl_config_find_file(char *ret_path, size_t size) {
-    static const char *const here[] = {"server.toml", "config.toml"}; /* the second: as in older versions */
+    static const char *const here[] = {"server.toml", "config.toml"}; /* older versions used config.toml */
     for (size_t i = 0; i < KL_LEN(here); i++) {
         if (access(here[i], F_OK) == 0 && strlen(here[i]) < size) {
             memcpy(ret_path, here[i], strlen(here[i]) + 1);

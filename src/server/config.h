@@ -1,11 +1,11 @@
-/* Configuration: one table (api/config.def), a TOML file, the environment and the command line. See
- * config.c. */
+/* Server configuration. The keys are defined in api/config.def, and their values come from a TOML file, the environment
+ * and the command line. See config.c. */
 #ifndef KL_SERVER_CONFIG_H
 #define KL_SERVER_CONFIG_H
 
 #include "base/base.h"
 
-/* The choices of the KL_CONFIG_ENUM keys, in the order of api/config.def. logging_level is an enum
+/* Values of the KL_CONFIG_ENUM keys, in the same order as their choices in api/config.def. logging_level uses enum
  * kl_log_level. */
 enum kl_config_durability { KL_CONFIG_DURABILITY_SYNC, KL_CONFIG_DURABILITY_ASYNC };
 enum kl_config_executor { KL_CONFIG_EXECUTOR_AUTO, KL_CONFIG_EXECUTOR_NATIVE, KL_CONFIG_EXECUTOR_DUCKDB };
@@ -16,7 +16,8 @@ struct kl_config_list {
     size_t count;
 };
 
-/* A table [oauth.providers.NAME]: the KL_CONFIG_PROVIDER lines of api/config.def. */
+/* Settings of one [oauth.providers.NAME] table. The fields correspond to the KL_CONFIG_PROVIDER lines of
+ * api/config.def. */
 #define KL_CONFIG_PROVIDERS_MAX 16
 struct kl_config_provider {
     const char *name;
@@ -25,7 +26,7 @@ struct kl_config_provider {
     struct kl_config_list audience, authorized_parties;
 };
 
-/* Immutable once loaded; any thread may read it. Strings are never NULL and live until
+/* The loaded configuration. It is immutable, so any thread may read it. Strings are never NULL and stay valid until
  * kl_config_deinit. */
 struct kl_config {
 #define KL_CONFIG_INT(key, field, def, min, max, env, doc) int64_t field;
@@ -37,33 +38,35 @@ struct kl_config {
 #include "../../api/config.def"
     struct kl_config_provider providers[KL_CONFIG_PROVIDERS_MAX];
     size_t n_providers;
-    const char *file;               /* that was read; "" for none */
-    struct kl_config_list warnings; /* whole sentences for the log, in order */
+    const char *file;               /* path of the file that was loaded, or "" if there was none */
+    struct kl_config_list warnings; /* warnings collected while loading, in order, to be logged later */
     struct kl_arena arena;
 };
 
 struct kl_config_source {
-    const char *file;      /* TOML file; NULL: none */
-    char *const *env;      /* as environ; NULL: none */
-    const char *data_dir;  /* --data; NULL: not given */
-    const char *listen;    /* --listen HOST:PORT; NULL: not given */
-    uint64_t memory_bytes; /* that the process may have: with little, the defaults of budgets are smaller; 0: enough */
+    const char *file;     /* path of the TOML file, or NULL */
+    char *const *env;     /* environment in the format of environ, or NULL */
+    const char *data_dir; /* value of --data, or NULL */
+    const char *listen;   /* value of --listen (HOST:PORT), or NULL */
+    /* Memory limit of the process, which scales the default memory budgets. If it is 0, the defaults are not scaled. */
+    uint64_t memory_bytes;
 };
 
-/* Defaults, then file, then environment, then command line; then all values are checked together.
- * An error names file and line (or the variable, or the option), key, value and what is allowed;
- * secrets are never shown. Reads a file: not on a loop. On failure *ret is untouched. */
+/* Loads the configuration: the defaults first, then the file, the environment and the command line, each overriding the
+ * previous ones. Then validates the values together. An error names the origin (file and line, variable or option), the
+ * key, the value and the allowed values, but never shows a secret. On failure, *ret is unchanged. Reads a file, so do
+ * not call it on an event loop. */
 enum kl_rc kl_config_load(const struct kl_config_source *source, struct kl_config *ret, struct kl_err *err);
-void kl_config_deinit(struct kl_config *c); /* accepts a zeroed one */
+void kl_config_deinit(struct kl_config *c); /* Frees the configuration, which may be zero-initialized. */
 
-/* Where the file is when no --config names one: ./server.toml, else server.toml beside the
- * executable. False: neither. */
+/* Finds the configuration file to use without --config: ./server.toml, then ./config.toml, then server.toml in the
+ * directory of the executable. Returns false if none of them exists. */
 bool kl_config_find_file(char *ret_path, size_t size);
 
-/* Loopback: only this machine can reach it. Takes localhost, 127.0.0.0/8 and ::1. */
+/* Returns true if `host` is a loopback address: localhost, an address in 127.0.0.0/8, or ::1. */
 bool kl_config_is_loopback(const char *host);
 
-/* ---- the table itself: for system.settings and documentation ---- */
+/* ---- key metadata, for system.settings and the documentation ---- */
 enum kl_config_type {
     KL_CONFIG_TYPE_INT,
     KL_CONFIG_TYPE_BOOL,
@@ -73,33 +76,37 @@ enum kl_config_type {
     KL_CONFIG_TYPE_ENUM,
 };
 struct kl_config_key {
-    const char *key; /* "server.port" */
+    const char *key; /* full dotted name, such as "server.port" */
     enum kl_config_type type;
-    const char *def;     /* as in a variable: lists with commas */
-    int64_t min, max;    /* INT */
-    const char *choices; /* ENUM: "a|b|c" */
-    const char *env;     /* "" when there is no variable for it */
+    const char *def;     /* default value as text; list items are separated by commas */
+    int64_t min, max;    /* allowed range of an INT key */
+    const char *choices; /* allowed values of an ENUM key, as "a|b|c" */
+    const char *env;     /* environment variable that sets the key, or "" if there is none */
     const char *doc;
-    size_t offset; /* in struct kl_config */
+    size_t offset; /* offset of the key's field in struct kl_config */
 };
-/* The active keys in the order of api/config.def. */
+/* Returns the static array of active keys (those that have a field), in the order of api/config.def. */
 const struct kl_config_key *kl_config_keys(size_t *ret_count);
-/* The keys of all providers of `c`, one for each index from 0; false past the last. The key's name lies in `name`. */
+/* Size of a buffer for the full name of an identity provider's key. */
 #define KL_CONFIG_KEY_MAX 96
+/* Enumerates the keys of all identity providers in `c`. Stores key number `index`, counted from 0, in *ret, or returns
+ * false if there are no more keys. ret->key points into the caller's `name` buffer. */
 bool kl_config_provider_key(
     const struct kl_config *c, size_t index, char name[KL_CONFIG_KEY_MAX], struct kl_config_key *ret);
-/* The value as text, lists with commas, "****" for a secret that is set. */
+/* Appends the value of `key` to `out` as text. List items are separated by commas, and a nonempty secret is shown as
+ * "****". */
 void kl_config_show(const struct kl_config *c, const struct kl_config_key *key, struct kl_buf *out);
 
 /* ---- command line ---- */
 enum kl_config_action { KL_CONFIG_RUN, KL_CONFIG_HELP, KL_CONFIG_VERSION, KL_CONFIG_CHECK, KL_CONFIG_RECOVER };
 struct kl_config_args {
     enum kl_config_action action;
-    const char *backup;                     /* to be verified; NULL: none */
-    const char *config, *data_dir, *listen; /* borrowed from argv; NULL when not given */
+    const char *backup;                     /* path given with --verify-backup, or NULL */
+    const char *config, *data_dir, *listen; /* option values borrowed from argv; NULL if the option is absent */
 };
-/* --option VALUE and --option=VALUE. */
+/* Parses the command line into *ret. An option's value can be written as --option VALUE or --option=VALUE. */
 enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_args *ret, struct kl_err *err);
+/* Appends the text of --help to `out`. */
 void kl_config_help(struct kl_buf *out);
 
 #endif

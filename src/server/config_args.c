@@ -1,4 +1,4 @@
-/* The command line of kalamdb-server and its --help. Any thread. */
+/* Parses the command line of kalamdb-server and generates its --help text. Thread-safe. */
 #include "server/config_internal.h"
 
 static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] [--listen HOST:PORT]\n"
@@ -25,7 +25,7 @@ static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] 
 
 struct option {
     const char *name;
-    const char **value; /* NULL: takes none */
+    const char **value; /* receives the option's value; NULL if the option has none */
     enum kl_config_action action;
 };
 

@@ -1,6 +1,6 @@
-/* Checks that concern several keys, or need to know what a text means: addresses, origins, and the
- * rule that a server which others can reach has a secret of its own. They run after every layer is
- * in. On the thread that loads. */
+/* Validates rules that involve several keys or the syntax of a string value: addresses, origins, and the requirement
+ * that a server reachable from other machines has a strong secret. The checks run on the loading thread, after all
+ * layers have been applied. */
 #include "server/config_internal.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -23,7 +23,8 @@ bool kl_config_is_loopback(const char *host) {
     return inet_pton(AF_INET6, host, &v6) == 1 && IN6_IS_ADDR_LOOPBACK(&v6);
 }
 
-/* scheme://host[:port], nothing behind it. */
+/* Returns true if `text` has the form scheme://host[:port], with nothing after it. If `only_http` is true, the scheme
+ * must be http or https. */
 static bool is_origin(const char *text, bool only_http) {
     const char *sep = strstr(text, "://");
     if (sep == NULL || sep == text || sep[3] == '\0' || strpbrk(sep + 3, "/?#@ ,") != NULL) {
@@ -45,6 +46,7 @@ static bool list_has(const struct kl_config_list *list, const char *item) {
     return false;
 }
 
+/* Validates server.public_origin and the CORS origins. Allowing credentials requires an explicit list of origins. */
 static enum kl_rc check_origins(struct kl_config_loader *l) {
     const struct kl_config *c = l->config;
     const struct kl_config_list *origins = &c->security_cors_allowed_origins;
@@ -65,7 +67,7 @@ static enum kl_rc check_origins(struct kl_config_loader *l) {
     return KL_OK;
 }
 
-/* A HTTP token: what a method or a header name may be. */
+/* Returns true if `text` contains only the characters of an HTTP token, as a method or header name must. */
 static bool is_token(const char *text) {
     static const char others[] = "!#$%&'*+-.^_`|~";
     for (const char *c = text; *c != '\0'; c++) {
@@ -77,6 +79,7 @@ static bool is_token(const char *text) {
     return true;
 }
 
+/* Checks that all CORS methods and header names are valid HTTP tokens. */
 static enum kl_rc check_tokens(struct kl_config_loader *l) {
     static const int places[] = {KL_CONFIG_AT_security_cors_allowed_methods, KL_CONFIG_AT_security_cors_allowed_headers,
         KL_CONFIG_AT_security_cors_expose_headers};
@@ -95,7 +98,7 @@ static enum kl_rc check_tokens(struct kl_config_loader *l) {
     return KL_OK;
 }
 
-/* An address, or an address and a number of bits. */
+/* Returns true if `text` is an IP address with an optional prefix length, such as 10.0.0.0/8. */
 static bool is_range(const char *text) {
     char address[64];
     unsigned char bytes[16];
@@ -136,7 +139,9 @@ static bool is_placeholder(const char *secret) {
     return false;
 }
 
-/* Whoever knows the secret is every user, so a server that others reach needs a good one. */
+/* Rejects a weak JWT secret if the server is reachable from other machines, because anyone who knows the secret can
+ * impersonate any user. A weak secret on a local server only produces a warning, as does an unrestricted CORS policy on
+ * a public address. */
 static enum kl_rc check_secret(struct kl_config_loader *l) {
     const struct kl_config *c = l->config;
     const char *secret = c->auth_jwt_secret;
@@ -148,7 +153,8 @@ static enum kl_rc check_secret(struct kl_config_loader *l) {
         return FAIL(l, auth_jwt_previous_secret, NULL,
             "is short or well known, so anybody could sign tokens with it: leave it out, and everybody logs in again");
     }
-    weak = weak && secret[0] != '\0'; /* without one a good one is made, and kept in the data directory */
+    /* if none is set, a strong secret is generated and stored in the data directory */
+    weak = weak && secret[0] != '\0';
     if (weak && reachable) {
         return FAIL(l, auth_jwt_secret, NULL,
             "%s needs a secret of at least %d bytes that is no well-known placeholder: leave it out, and one is made, "
@@ -177,9 +183,10 @@ static enum kl_rc check_host(struct kl_config_loader *l) {
     return ok ? KL_OK : FAIL(l, server_host, host, "must be an address or a host name, without port");
 }
 
+/* Checks the relationships between numeric settings, and caps performance.max_connections with a warning. */
 static enum kl_rc check_numbers(struct kl_config_loader *l) {
     struct kl_config *c = l->config;
-    if (c->performance_max_connections > MAX_CONNECTIONS) { /* what existing files ask for */
+    if (c->performance_max_connections > MAX_CONNECTIONS) { /* existing configuration files contain larger values */
         kl_config__warn(l, "performance.max_connections = %lld is taken as %d",
             (long long)c->performance_max_connections, MAX_CONNECTIONS);
         c->performance_max_connections = MAX_CONNECTIONS;

@@ -1,24 +1,24 @@
-/* What the config*.c files share. */
+/* Internal declarations shared by the config*.c files. */
 #ifndef KL_SERVER_CONFIG_INTERNAL_H
 #define KL_SERVER_CONFIG_INTERNAL_H
 
 #include "server/config.h"
 #include "server/toml.h"
 
-/* Where a value comes from: what an error begins with. */
+/* The place where a value was set. Error messages about the value start with it. */
 struct kl_config_origin {
-    const char *file; /* with line */
+    const char *file; /* configuration file that set the value, or NULL */
     int line;
-    const char *name; /* else the variable or option; NULL with no file: the default */
+    const char *name; /* variable or option that set the value; if this and `file` are NULL, it is the default */
 };
 
-/* Names besides the active keys. */
+/* Kinds of recognized names that are not active keys: aliases, names ignored with a warning, and rejected names. */
 enum kl_config_other_kind { KL_CONFIG_OTHER_ALIAS, KL_CONFIG_OTHER_IGNORED, KL_CONFIG_OTHER_REFUSED };
 struct kl_config_other {
     enum kl_config_other_kind kind;
-    const char *key;  /* may hold `*` parts; "" when it is only a variable */
-    const char *env;  /* "" for none */
-    const char *text; /* target key, or why */
+    const char *key;  /* key pattern, in which `*` is a wildcard; "" if the entry is only a variable */
+    const char *env;  /* environment variable, or "" if there is none */
+    const char *text; /* target key of an alias, or the reason why the name is ignored or rejected */
 };
 
 enum {
@@ -34,46 +34,59 @@ enum {
 
 struct kl_config_loader {
     struct kl_config *config;
-    struct kl_config_origin origins[KL_CONFIG_AT_COUNT]; /* of each active key's value */
-    struct kl_buf path;                                  /* the dotted key being looked at */
+    struct kl_config_origin origins[KL_CONFIG_AT_COUNT]; /* origin of each active key's current value */
+    struct kl_buf path;                                  /* dotted name of the key that is being loaded */
     size_t warnings_cap;
     struct kl_err *err;
 };
 
-/* config_table.c */
-const struct kl_config_key *kl_config__find(struct kl_slice key); /* active, NULL when it is not */
+/* ---- config_table.c ---- */
+const struct kl_config_key *kl_config__find(struct kl_slice key); /* Returns the active key with this name, or NULL. */
+/* Returns the active key that the environment variable `name` sets, or NULL. */
 const struct kl_config_key *kl_config__find_env(struct kl_slice name);
+/* Returns the alias, ignored key or rejected key that matches `key`, or NULL. */
 const struct kl_config_other *kl_config__find_other(struct kl_slice key);
+/* Returns the alias, ignored key or rejected key for the environment variable `name`, or NULL. */
 const struct kl_config_other *kl_config__find_other_env(struct kl_slice name);
-/* Whether some key of any kind begins with `path` and a dot. */
+/* Returns true if `path` is a section, which means that a known key of any kind starts with `path` and a dot. */
 bool kl_config__is_section(struct kl_slice path);
-/* The known active key (or variable) that looks most like it; NULL when none is near. */
+/* Returns the name of the active key that is most similar to `key`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest(struct kl_slice key);
+/* Returns the known environment variable that is most similar to `name`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest_env(struct kl_slice name);
 
-/* config_value.c: turn text or TOML into the key's field. */
+/* Parses and validates `text`, stores it in the key's field, and records its origin (config_value.c). */
 enum kl_rc kl_config__set_text(struct kl_config_loader *l, const struct kl_config_key *key, const char *text,
     const struct kl_config_origin *origin);
+/* Validates a TOML value, stores it in the key's field, and records its origin. */
 enum kl_rc kl_config__set_toml(struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_toml *value,
     const struct kl_config_origin *origin);
-/* Fails with "<origin>: <key> = <value>: <what is allowed>"; value NULL leaves it out. */
+/* Sets the loader's error to "<origin>: <key> = <value>: <formatted text>" and returns KL_E_INVALID_INPUT. The value is
+ * omitted if it is NULL, and masked if it is a secret. */
 enum kl_rc kl_config__fail(struct kl_config_loader *l, const struct kl_config_key *key, const char *value,
     const struct kl_config_origin *origin, const char *fmt, ...) KL_PRINTF(5, 6);
-/* "server.toml:12", "KALAMDB_SERVER_PORT" or "default" into out. */
+/* Formats an origin into `out`, for example "server.toml:12", "KALAMDB_SERVER_PORT" or "default". */
 void kl_config__origin_text(const struct kl_config_origin *origin, char *out, size_t size);
 
+/* Adds a formatted message to the warnings of the configuration. */
 void kl_config__warn(struct kl_config_loader *l, const char *fmt, ...) KL_PRINTF(2, 3);
 
-/* config_shared.c: what servers of a cluster have in common: a file with their secret, and the list of them all. */
+/* Sets auth.jwt_secret from auth.jwt_secret_file, and creates that file if it is missing. Does nothing if the secret is
+ * already set or no file is configured (config_shared.c). */
 enum kl_rc kl_config__read_secret(struct kl_config_loader *l);
+/* Sets cluster.rpc_addr and cluster.api_addr from this node's entry in cluster.peers, unless they were set
+ * explicitly. */
 enum kl_rc kl_config__find_self(struct kl_config_loader *l);
 
-/* config_providers.c: sets a key of a provider. KL_E_NOT_FOUND, without a text: the name is none. */
+/* Sets an identity provider's key from a TOML value (config_providers.c). Returns KL_E_NOT_FOUND, without setting an
+ * error message, if `path` is not such a key. */
 enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice path, const struct kl_toml *value,
     const struct kl_config_origin *origin);
+/* Sets an identity provider's key from an environment variable. Returns KL_E_NOT_FOUND, without setting an error
+ * message, if the variable does not name such a key. */
 enum kl_rc kl_config__provider_variable(struct kl_config_loader *l, struct kl_slice variable, const char *value);
 
-/* config_check.c: what no key can check alone. */
+/* Validates the complete configuration, including the rules that involve several keys (config_check.c). */
 enum kl_rc kl_config__check(struct kl_config_loader *l);
 
 #endif

@@ -1,5 +1,6 @@
-/* The tables [oauth.providers.NAME], and their variables KALAMDB_OAUTH_PROVIDERS_<NAME>_<KEY>. Their keys are not known
- * before the names are, so each is made when it is needed. What the values mean together is checked by oidc/. */
+/* Loads the [oauth.providers.NAME] tables and the corresponding KALAMDB_OAUTH_PROVIDERS_<NAME>_<KEY> variables. The
+ * full key names depend on the provider names, so their descriptors are built on demand. The combination of a
+ * provider's values is validated in oidc/. */
 #include "server/config_internal.h"
 
 #include <stdio.h>
@@ -33,7 +34,8 @@ bool kl_config_provider_key(
     return true;
 }
 
-/* It becomes a part of users' ids. */
+/* Returns true if `name` is a valid provider name. The characters are restricted because it becomes part of user
+ * ids. */
 static bool is_name(struct kl_slice name) {
     bool is = name.len > 0 && name.len <= NAME_BYTES;
     for (size_t i = 0; is && i < name.len; i++) {
@@ -42,7 +44,7 @@ static bool is_name(struct kl_slice name) {
     return is;
 }
 
-/* A new one has the defaults. */
+/* Stores the index of the provider `name` in *ret. If the provider does not exist yet, adds it with default values. */
 static enum kl_rc find_provider(
     struct kl_config_loader *l, struct kl_slice name, const struct kl_config_origin *origin, size_t *ret) {
     struct kl_config *c = l->config;
@@ -67,7 +69,8 @@ static enum kl_rc find_provider(
     return KL_OK;
 }
 
-/* "name.key", with `separator` between the two. KL_E_NOT_FOUND, without a text: it ends in no key. */
+/* Resolves `path`, which is a provider name and a key joined by `separator`, and adds the provider if it is new.
+ * Returns KL_E_NOT_FOUND, without setting an error message, if `path` does not end in a provider key. */
 static enum kl_rc find_key(struct kl_config_loader *l, struct kl_slice path, char separator,
     const struct kl_config_origin *origin, char name[KL_CONFIG_KEY_MAX], struct kl_config_key *ret) {
     for (size_t i = 0; i < KL_LEN(provider_keys); i++) {

@@ -1,5 +1,5 @@
-/* What the servers of a cluster can have in common, so that each is started alike: a file with their secret, which the
- * first of them makes, and the list of them all, in which each finds its own addresses. */
+/* Settings that let all nodes of a cluster start from the same configuration: a shared secret file, which the first
+ * node creates, and the peer list, in which each node finds its own addresses. */
 #include "server/config_internal.h"
 
 #include <errno.h>
@@ -13,7 +13,8 @@
 
 /* ---- auth.jwt_secret_file ---- */
 
-/* A whole file or none: whoever comes at the same moment finds the other's. */
+/* Creates the secret file atomically, by writing a temporary file and linking it to `path`. If another server creates
+ * the file concurrently, its file is used. */
 static enum kl_rc make_secret(const char *path, struct kl_err *err) {
     uint8_t bytes[SECRET_BYTES];
     char text[2 * SECRET_BYTES + 1];
@@ -75,7 +76,7 @@ static enum kl_rc set_unless_given(struct kl_config_loader *l, int at, const cha
     return old->file || old->name ? KL_OK : kl_config__set_text(l, kl_config__find(kl_slice_str(key)), text, &origin);
 }
 
-/* cluster.c reads the list with care; an entry that is wrong is left to it. */
+/* Skips malformed entries, because cluster.c validates the list later and reports them. */
 enum kl_rc kl_config__find_self(struct kl_config_loader *l) {
     const struct kl_config_list *peers = &l->config->cluster_peers;
     for (size_t i = 0; i < peers->count; i++) {

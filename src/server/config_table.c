@@ -1,8 +1,9 @@
-/* api/config.def as tables, and look-ups in them: exact, by variable, by resemblance. All linear: a
- * few hundred names, read at start only. Immutable; any thread. */
+/* Tables generated from api/config.def, with lookups by key, by environment variable and by similarity. The searches
+ * are linear, because there are only a few hundred names and they are searched only while loading. The tables are
+ * immutable, so any thread may use them. */
 #include "server/config_internal.h"
 
-/* In the order of struct kl_config_key. */
+/* Initializer for a struct kl_config_key. The arguments are in the order of its fields. */
 #define KEY(key, type, def, min, max, choices, env, doc, field)                                                        \
     {key, type, def, min, max, choices, env, doc, offsetof(struct kl_config, field)},
 
@@ -48,7 +49,8 @@ const struct kl_config_key *kl_config__find_env(struct kl_slice name) {
     return NULL;
 }
 
-/* `*` stands for one part of the key; as the last part, for all that follows. */
+/* Returns true if `key` matches `pattern`. A `*` matches one dot-separated part of the key or, at the end of the
+ * pattern, all remaining parts. */
 static bool pattern_matches(const char *pattern, struct kl_slice key) {
     const char *end = key.ptr + key.len;
     const char *at = key.ptr;
@@ -89,7 +91,7 @@ const struct kl_config_other *kl_config__find_other_env(struct kl_slice name) {
     return NULL;
 }
 
-/* Whether `key` (a pattern) has more parts than `path` and begins with them. */
+/* Returns true if the pattern `key` starts with the dot-separated parts of `path` and has at least one more part. */
 static bool begins_with(const char *key, struct kl_slice path) {
     const char *end = path.ptr + path.len;
     for (const char *at = path.ptr; at < end; key++) {
@@ -118,7 +120,7 @@ bool kl_config__is_section(struct kl_slice path) {
     return false;
 }
 
-/* ---- resemblance ---- */
+/* ---- suggestions for misspelled names ---- */
 
 static struct kl_slice last_part(struct kl_slice key) {
     const char *dot = memrchr(key.ptr, '.', key.len);
@@ -127,7 +129,7 @@ static struct kl_slice last_part(struct kl_slice key) {
 
 const char *kl_config__nearest(struct kl_slice key) {
     const char *best = NULL;
-    size_t best_distance = key.len < 8 ? 3 : 4; /* further away is no slip of the pen */
+    size_t best_distance = key.len < 8 ? 3 : 4; /* a larger edit distance is unlikely to be a typo */
     for (size_t i = 0; i < KL_LEN(keys); i++) {
         size_t d = kl_slice_distance(key, kl_slice_str(keys[i].key));
         if (d < best_distance) {
@@ -137,7 +139,7 @@ const char *kl_config__nearest(struct kl_slice key) {
     }
     for (size_t i = 0; best == NULL && i < KL_LEN(keys); i++) {
         if (kl_slice_eq(last_part(key), last_part(kl_slice_str(keys[i].key)))) {
-            best = keys[i].key; /* right name, wrong section */
+            best = keys[i].key; /* the name is correct, but in the wrong section */
         }
     }
     return best;

@@ -1,10 +1,9 @@
-/* From text (a default, a variable, an option) or a TOML value to the field of a key, with the
- * checks that one key can make alone. Also the shape of every message about a value. On the thread
- * that loads. */
+/* Converts a string (a default, an environment variable or an option) or a TOML value into a key's field, with the
+ * checks that need no other key. Also formats all errors and warnings about values. Runs on the loading thread. */
 #include "server/config_internal.h"
 #include <stdio.h>
 
-#define MAX_TEXT 4096 /* bytes of one value */
+#define MAX_TEXT 4096 /* maximum length of one value, in bytes */
 #define MAX_LIST_ITEMS 256
 
 static void *field_of(struct kl_config *config, const struct kl_config_key *key) {
@@ -45,7 +44,7 @@ void kl_config__warn(struct kl_config_loader *l, const char *fmt, ...) {
     list->items[list->count++] = kl_xstrdup(text);
 }
 
-/* ---- one kind each ---- */
+/* ---- setters for each type ---- */
 
 static enum kl_rc set_int(struct kl_config_loader *l, const struct kl_config_key *key, int64_t value, const char *shown,
     const struct kl_config_origin *origin) {
@@ -77,6 +76,7 @@ static enum kl_rc copy_text(struct kl_config_loader *l, const struct kl_config_k
     return *ret != NULL ? KL_OK : kl_config__fail(l, key, NULL, origin, "the configuration is too large");
 }
 
+/* Stores the index of the choice that equals `text`, or fails with a message that lists the choices. */
 static enum kl_rc set_enum(struct kl_config_loader *l, const struct kl_config_key *key, struct kl_slice text,
     const struct kl_config_origin *origin) {
     int place = 0;
@@ -159,16 +159,17 @@ static enum kl_rc set_list_toml(struct kl_config_loader *l, const struct kl_conf
     return KL_OK;
 }
 
-/* ---- all of them ---- */
+/* ---- dispatch by type ---- */
 
 static void remember(
     struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_config_origin *origin) {
     size_t count;
-    if (key->offset < offsetof(struct kl_config, providers)) { /* a provider's keys are not in the table */
+    if (key->offset < offsetof(struct kl_config, providers)) { /* origins are not tracked for provider keys */
         l->origins[key - kl_config_keys(&count)] = *origin;
     }
 }
 
+/* Parses `text` according to the key's type, and stores the result in the key's field. */
 static enum kl_rc set_text(struct kl_config_loader *l, const struct kl_config_key *key, const char *text,
     const struct kl_config_origin *origin) {
     int64_t number;

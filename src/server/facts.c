@@ -1,5 +1,5 @@
-/* What system.* shows of the parts that the engine does not know: settings, figures of the process and the network, the
- * log file, this node. Any thread. */
+/* Callbacks that supply the system tables with information from outside the engine: settings, process and network
+ * metrics, the log, and details of this node. Any thread may call them. */
 #include "server/log_file.h"
 #include "server/server.h"
 
@@ -10,7 +10,7 @@
 typedef enum kl_rc visit_setting(void *vctx, const struct kl_setting *s);
 typedef enum kl_rc visit_stat(void *vctx, const char *name, const char *value);
 
-/* "server" of "server.port". */
+/* Stores the first part of `key` in `out`, such as "server" for "server.port", or "general" if the key has no dot. */
 static void category_of(const char *key, struct kl_buf *out) {
     const char *dot = strchr(key, '.');
     kl_buf_clear(out);
@@ -19,6 +19,7 @@ static void category_of(const char *key, struct kl_buf *out) {
     kl_buf_putc(out, '\0');
 }
 
+/* Calls `visit` for each setting with its current and default values, including the keys of identity providers. */
 static enum kl_rc settings(void *ctx, visit_setting *visit, void *vctx) {
     struct kl_server *s = ctx;
     struct kl_config defaults = {0};
@@ -80,13 +81,14 @@ static enum kl_rc visit_figures(const struct figure *f, size_t n, visit_stat *vi
     return KL_OK;
 }
 
-/* ---- time ---- */
+/* ---- uptime and CPU usage ---- */
 
 static int64_t uptime_s(const struct kl_server *s) {
     return KL_MAX(kl_clock_wall_us() - s->started_us, (int64_t)0) / 1000000;
 }
 
-/* Of the last second or more; of one core, so four busy ones are 400. */
+/* Returns the CPU usage of the process during the most recent sampling interval, which is at least one second after the
+ * first sample. The unit is percent of one core, so four busy cores give 400. */
 static double cpu_percent(struct kl_server *s) {
     int64_t now = kl_clock_mono_ns() / 1000, used = kl_process_cpu_us();
     pthread_mutex_lock(&s->cpu_lock);
@@ -102,9 +104,9 @@ static double cpu_percent(struct kl_server *s) {
     return percent;
 }
 
-/* ---- figures ---- */
+/* ---- metrics ---- */
 
-/* NULL before the listener is up; background work may ask that early. */
+/* Returns the network layer, or NULL if it has not started yet. Background work can request metrics that early. */
 static struct kl_net *running_net(const struct kl_server *s) { return __atomic_load_n(&s->net, __ATOMIC_ACQUIRE); }
 
 void kl_server_address(const struct kl_server *s, char *out, size_t size) {
@@ -118,6 +120,7 @@ void kl_server_address(const struct kl_server *s, char *out, size_t size) {
         running_net(s) ? s->port : (int)c->server_port);
 }
 
+/* Calls `visit` for each metric whose value is a string or a fraction. */
 static enum kl_rc texts(struct kl_server *s, visit_stat *visit, void *vctx) {
     char human[64], cpu[32], address[320];
     kl_duration_text(uptime_s(s), human, sizeof human);
@@ -139,6 +142,7 @@ static enum kl_rc texts(struct kl_server *s, visit_stat *visit, void *vctx) {
     return KL_OK;
 }
 
+/* Calls `visit` for each process metric: uptime, memory, threads and open files. */
 static enum kl_rc process_figures(struct kl_server *s, visit_stat *visit, void *vctx) {
     struct kl_process_figures p;
     struct kl_process_files files;
@@ -168,6 +172,7 @@ static enum kl_rc process_figures(struct kl_server *s, visit_stat *visit, void *
     return visit_figures(all, sizeof all / sizeof all[0], visit, vctx);
 }
 
+/* Calls `visit` for each metric of connections, HTTP requests and live queries. */
 static enum kl_rc network_figures(struct kl_server *s, visit_stat *visit, void *vctx) {
     const struct kl_config *c = s->config;
     struct kl_live_stats live = {0};
@@ -226,6 +231,7 @@ static void durations(void *ctx, struct kl_histogram_sum *ret_requests, struct k
 
 /* ---- this node ---- */
 
+/* Fills *ret with this node's uptime, resource usage, address and operating system. */
 static void node(void *ctx, struct kl_engine_node *ret) {
     struct kl_server *s = ctx;
     struct kl_process_figures p;

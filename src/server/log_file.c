@@ -1,5 +1,5 @@
-/* The tail of the log file, line by line. The file may hold lines of another run in the other format, and lines that
- * were cut off by a crash: every line comes out as something. */
+/* Reads the end of the log file line by line. The file can contain lines that an earlier run wrote in the other format,
+ * and lines truncated by a crash, so a line that cannot be parsed is reported as a plain message. */
 #include "server/log_file.h"
 #include "base/json.h"
 #include "base/log_recent.h"
@@ -9,9 +9,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define LINE_MAX_BYTES ((size_t)128 << 10) /* the log cuts messages long before */
+#define LINE_MAX_BYTES ((size_t)128 << 10) /* the logger truncates messages well below this length */
 
-/* ---- one line ---- */
+/* ---- parsing a line ---- */
 
 static bool parse_json(struct kl_slice line, struct kl_arena *arena, struct kl_log_line *ret) {
     struct kl_slice message = kl_json_text(line, "message", arena);
@@ -26,7 +26,8 @@ static bool parse_json(struct kl_slice line, struct kl_arena *arena, struct kl_l
     return true;
 }
 
-/* Up to the next blank; empty when there is none. */
+/* Removes the text up to and including the next space from *rest, and returns it without the space. Returns an empty
+ * slice if there is no space. */
 static struct kl_slice word(struct kl_slice *rest) {
     const char *blank = memchr(rest->ptr, ' ', rest->len);
     if (blank == NULL) {
@@ -64,8 +65,9 @@ void kl_log_line_parse(struct kl_slice line, struct kl_arena *arena, struct kl_l
     }
 }
 
-/* ---- the file ---- */
+/* ---- reading the file ---- */
 
+/* Parses each line of `text` and passes it to `visit`. Skips lines that are empty or not valid UTF-8. */
 static enum kl_rc visit_lines(struct kl_slice text, kl_log_file_visit *visit, void *ctx, struct kl_arena *arena) {
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && text.len > 0) {
@@ -83,7 +85,7 @@ static enum kl_rc visit_lines(struct kl_slice text, kl_log_file_visit *visit, vo
     return rc;
 }
 
-/* The last bytes of the file, from the beginning of a line. */
+/* Appends the last KL_LOG_FILE_BYTES of the file to `out`, or the whole file if it is shorter. */
 static enum kl_rc read_tail(int fd, const char *path, struct kl_buf *out, struct kl_err *err) {
     struct stat st;
     if (fstat(fd, &st) != 0) {
@@ -112,7 +114,8 @@ enum kl_rc kl_log_file_read(const char *path, kl_log_file_visit *visit, void *ct
     kl_arena_init(&arena, (size_t)4 << 20);
     enum kl_rc rc = read_tail(fd, path, &tail, err);
     struct kl_slice text = kl_buf_view(&tail);
-    if (rc == KL_OK && text.len == KL_LOG_FILE_BYTES) { /* most likely in the middle of a line */
+    if (rc == KL_OK && text.len == KL_LOG_FILE_BYTES) {
+        /* The data probably starts in the middle of a line, so skip to the next one. */
         const char *line = memchr(text.ptr, '\n', text.len);
         text = kl_slice_from(text, line != NULL ? (size_t)(line - text.ptr) + 1 : text.len);
     }

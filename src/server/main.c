@@ -1,10 +1,11 @@
-/* kalamdb-server: configuration, log, server, signals.
+/* Entry point of kalamdb-server: loads the configuration, opens the log, runs the server and handles signals.
  *
- * Standard output carries "listening on http://HOST:PORT" when everything is ready, and a line on how to see the
- * console; errors go to standard error. Exit codes: 0 after SIGTERM, SIGINT or SIGQUIT, 1 when the server cannot
- * start, 2 for a wrong command line. A second signal during the stop ends the process at once.
- * SIGHUP reopens the log and reads the configuration again; SIGUSR1 and SIGUSR2 do nothing. A server of a
- * cluster may start again by itself: restart.c. */
+ * When the server is ready, it prints "listening on http://HOST:PORT" and a line about opening the console to standard
+ * output. Errors go to standard error. The exit status is 0 after SIGTERM, SIGINT or SIGQUIT, 1 if the server cannot
+ * start, and 2 for an invalid command line. A second signal during shutdown terminates the process immediately.
+ *
+ * SIGHUP reopens the log and reloads the configuration. SIGUSR1 and SIGUSR2 are ignored. A cluster node can also
+ * restart itself; see restart.c. */
 #include "server/server.h"
 #include "sql/sql.h"
 
@@ -17,7 +18,8 @@
 
 extern char **environ;
 
-/* Blocked before the first thread is made, so that only the waiting thread sees them. */
+/* Returns the signals that stop the server. They are blocked before the first thread is created, so that only the
+ * signal thread receives them. */
 static sigset_t stop_signals(void) {
     sigset_t set;
     sigemptyset(&set);
@@ -42,7 +44,8 @@ static bool has_terminal(void) {
     return fd >= 0;
 }
 
-/* nohup has the signal ignored. */
+/* Returns true if the server must stop when its terminal closes. That is not the case under nohup, which ignores
+ * SIGHUP. */
 static bool ends_with_terminal(void) {
     struct sigaction hangup;
     return sigaction(SIGHUP, NULL, &hangup) == 0 && hangup.sa_handler != SIG_IGN && has_terminal();
@@ -53,10 +56,11 @@ struct signal_wait {
     const struct kl_config_source *source;
     bool ends_with_terminal;
     bool restarts;
-    struct kl_buf listeners; /* when it restarts */
+    struct kl_buf listeners; /* listening sockets to keep open across a restart */
 };
 
-/* SIGHUP also says that the terminal was closed in which the server was started: then it is a reason to stop. */
+/* Signal thread: reloads the configuration on each SIGHUP until a stop or restart signal arrives, and then stops the
+ * server. SIGHUP also stops the server if it was sent because the server's terminal was closed. */
 static void *wait_for_signals(void *arg) {
     struct signal_wait *w = arg;
     sigset_t handled = handled_signals(), stop = stop_signals();
@@ -68,7 +72,8 @@ static void *wait_for_signals(void *arg) {
         }
     }
     w->restarts = which == KL_ENGINE_RESTART;
-    if (w->restarts) { /* a signal to stop stays blocked until the next start takes it */
+    if (w->restarts) {
+        /* Stop signals stay blocked, so the restarted server receives any that arrive in the meantime. */
         kl_net_keep_listeners(w->server->net, &w->listeners);
         kl_buf_putc(&w->listeners, '\0');
     } else {
@@ -114,6 +119,7 @@ static int complain(const struct kl_err *err, int code) {
     return code;
 }
 
+/* Starts the server and runs it until it is stopped or restarts itself. Returns the exit status. */
 static int serve(const struct kl_config *config, const struct kl_config_source *source, char **argv) {
     struct kl_server server;
     struct signal_wait wait = {.server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
@@ -133,8 +139,8 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     kl_server_notify("READY=1");
     kl_server_run(&server);
     pthread_join(signals, NULL);
-    int code = kl_engine_is_out(server.engine) ? 1 : 0;      /* so that a supervisor starts it again */
-    server.root_token = server.root_token && !wait.restarts; /* its file stays */
+    int code = kl_engine_is_out(server.engine) ? 1 : 0;      /* status 1 makes a supervisor restart the server */
+    server.root_token = server.root_token && !wait.restarts; /* keep the token file across a restart */
     kl_server_free(&server);
     if (wait.restarts && kl_server_exec(argv, wait.listeners.data, &err) != KL_OK) {
         code = complain(&err, 1);
@@ -144,6 +150,8 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     return code;
 }
 
+/* Loads the configuration, and runs the server, the consistency check or the cluster recovery. Returns the exit
+ * status. */
 static int run(const struct kl_config_args *args, char **argv) {
     char found[4096];
     struct kl_config config = {0};

@@ -1,5 +1,6 @@
-/* Tells the service manager that started the process how it is, if one did: sd_notify(3) without its library. With it
- * `systemctl restart` returns when the server serves, and fails when it cannot. */
+/* Reports the server's state to the service manager that started it, if any. This implements sd_notify(3) without
+ * libsystemd. As a result, `systemctl restart` returns when the server is ready, and fails if the server cannot
+ * start. */
 #include "server/server.h"
 
 #include <errno.h>
@@ -18,7 +19,7 @@ void kl_server_notify(const char *state) {
         return;
     }
     memcpy(to.sun_path, path, len);
-    if (path[0] == '@') { /* a name without a file */
+    if (path[0] == '@') { /* socket in the abstract namespace */
         to.sun_path[0] = '\0';
     }
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);

@@ -1,15 +1,15 @@
-/* The log, and reading the configuration again while the server runs.
+/* Opens the log, and reloads the configuration while the server runs.
  *
- * Only what the log itself is made from changes then. Every other value was handed on when its part of the server
- * started; the log names those that differ, since they wait for the next start. On the main thread before others start,
- * then on that of signals. */
+ * A reload changes only the log's level, format and destinations. All other values were passed to their components at
+ * startup, so a change to one of them is logged and takes effect at the next start. The log is first opened on the main
+ * thread, before other threads exist, and reloads run on the signal thread. */
 #include "server/server.h"
 
 #include <stdlib.h>
 
 #define TARGET "config"
 
-/* The caller frees it; NULL: no file. */
+/* Returns the path of the log file, or NULL if none is configured. The caller frees it. */
 static char *log_path(const struct kl_config *c) {
     return c->logging_logs_path[0] ? kl_xprintf("%s/server.log", c->logging_logs_path) : NULL;
 }
@@ -39,7 +39,8 @@ static bool is_reloadable(const struct kl_config_key *key) {
     return false;
 }
 
-/* What holds for the keys that can be read again. Only the thread of signals changes it. */
+/* Returns the configuration that is in effect for the reloadable keys. Only the signal thread replaces it, so other
+ * threads must hold reload_lock. */
 static const struct kl_config *newest_config(const struct kl_server *s) {
     return s->is_reloaded ? &s->reloaded : s->config;
 }
@@ -57,7 +58,7 @@ char *kl_server_log_path(struct kl_server *s) {
     return path;
 }
 
-/* The value of a secret is compared, and never shown. */
+/* Returns true if `key` has the same value in `a` and `b`. Appends the value in `b` to `new`, unless it is a secret. */
 static bool is_same(
     const struct kl_config_key *key, const struct kl_config *a, const struct kl_config *b, struct kl_buf *new) {
     if (key->type == KL_CONFIG_TYPE_SECRET) {
@@ -85,6 +86,7 @@ static bool has_same_providers(const struct kl_config *a, const struct kl_config
     return same;
 }
 
+/* Logs the new value of each reloadable key that changed, and a warning for each other changed key. */
 static void log_changes(const struct kl_server *s, const struct kl_config *new) {
     size_t n;
     const struct kl_config_key *keys = kl_config_keys(&n);
@@ -114,7 +116,7 @@ void kl_server_reload(struct kl_server *s, const struct kl_config_source *source
     if (rc != KL_OK) {
         struct kl_err again = {0};
         kl_config_deinit(&new);
-        /* the log file may have been moved away all the same */
+        /* Reopen the log with the previous settings, because the file may have been rotated. */
         if (kl_server_open_log(newest_config(s), &again) != KL_OK) {
             kl_log_error(TARGET, "%s", again.msg);
         }

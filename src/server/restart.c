@@ -1,5 +1,6 @@
-/* A server that was filled with a checkpoint starts again in the same process, so that no store changes under running
- * queries and no supervisor sees an end. Its listening sockets stay open: connections that come meanwhile wait. */
+/* Restarts the server with exec after it has received a snapshot transfer. Restarting avoids replacing the store under
+ * running queries, and reusing the process means that a supervisor sees no exit. The listening sockets stay open, so
+ * connections that arrive during the restart wait. */
 #include "server/server.h"
 
 #include <errno.h>
@@ -10,20 +11,20 @@
 
 #define VARIABLE "KL_LISTENERS"
 
-static char *inherited; /* written before there are threads */
+static char *inherited; /* list of inherited listening sockets; set before any thread is created */
 
 void kl_server_inherit(const char *program) {
     const char *listeners = getenv(VARIABLE), *slash = strrchr(program, '/');
     if (listeners) {
         inherited = kl_xstrdup(listeners);
         unsetenv(VARIABLE);
-        prctl(PR_SET_NAME, slash ? slash + 1 : program); /* it would be "exe" */
+        prctl(PR_SET_NAME, slash ? slash + 1 : program); /* otherwise the process would be named "exe" */
     }
 }
 
 const char *kl_server_inherited(void) { return inherited; }
 
-/* By /proc: the program's file may be another version by now. */
+/* Executes /proc/self/exe, because the file at the program's path may have been replaced by another version. */
 enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_err *err) {
     fflush(NULL);
     if (setenv(VARIABLE, listeners, 1) == 0) {

@@ -1,14 +1,15 @@
-/* Wiring, from the ground up: data directory, store, catalog, tokens, live queries, engine,
- * network, root token. Taken down in the opposite order, by one function that accepts whatever
- * stands.
+/* Creates and connects the server's components in dependency order: data directory, store, catalog, tokens, live
+ * queries, engine, network, and local root token. kl_server_free releases them in reverse order, and accepts a partly
+ * started server.
  *
- *     start    main thread
- *     run      main thread waits for the loops
- *     stop     the signal thread: network takes no more work -> engine finishes what it has ->
- *              loops send the answers and end
- *     free     main thread
+ *     start    on the main thread
+ *     run      the main thread waits for the event loops
+ *     stop     on the signal thread: the network stops accepting requests, the engine finishes
+ *              the accepted ones, and the event loops send the responses and exit
+ *     free     on the main thread
  *
- * A data directory belongs to one process: an advisory lock that dies with it. */
+ * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
+ * this. */
 #include "server/server.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
@@ -19,12 +20,15 @@
 #include <unistd.h>
 
 #define FINISH_MS 5000
-#define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30) /* unless limits.user_storage_bytes is set */
+/* Storage quota of accounts created by sign-up, unless limits.user_storage_bytes is set. */
+#define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30)
 #define MIN_PASSWORD 8
 #define CLUSTER_USER_SHARDS 256
 
 /* ---- data directory ---- */
 
+/* Creates the data directory if necessary and locks it. Then sets the paths of its subdirectories, and empties the
+ * directories for temporary files and uploads. */
 static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
     KL_TRY(kl_dir_make(dir, 0700, err));
@@ -35,7 +39,7 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
         return kl_fail(err, rc, "the data directory %s is in use by another server", dir);
     }
     KL_TRY(rc);
-    char *whole = realpath(dir, NULL); /* DuckDB takes absolute paths only */
+    char *whole = realpath(dir, NULL); /* DuckDB accepts only absolute paths */
     if (!whole) {
         return kl_fail(err, KL_E_IO, "the data directory %s cannot be found", dir);
     }
@@ -54,10 +58,11 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
         return KL_OK;
     }
     s->staging_dir = kl_xprintf("%s/uploads", staging);
-    kl_dir_remove(s->staging_dir); /* what the end of the server has interrupted */
+    kl_dir_remove(s->staging_dir); /* remove uploads that the last shutdown interrupted */
     return kl_dir_make(s->staging_dir, 0700, err);
 }
 
+/* Opens the store, initializes it if it is new, and loads the catalog. */
 static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
@@ -74,7 +79,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     free(path);
     KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
-    /* Those of a cluster can move apart one day. */
+    /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
     unsigned shards = o.no_log ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
     return kl_catalog_open(s->store, &s->catalog, err);
@@ -91,6 +96,7 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
     return kl_tokens_new(s->store, &o, &s->tokens, err);
 }
 
+/* Sets up OIDC for the enabled identity providers. Leaves s->oidc NULL if there are none. */
 static enum kl_rc trust_providers(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_oidc_provider providers[KL_CONFIG_PROVIDERS_MAX];
@@ -112,7 +118,8 @@ static enum kl_rc trust_providers(struct kl_server *s, struct kl_err *err) {
 
 /* ---- engine ---- */
 
-/* Of what users make the server hold. */
+/* Creates the budget for memory that is allocated on behalf of users. By default, it is a quarter of the process's
+ * memory limit, between 128 MiB and 1 GiB, and one user can use a quarter of it. */
 static void make_budget(struct kl_server *s) {
     const size_t least = (size_t)128 << 20, most = (size_t)1 << 30;
     size_t bytes = (size_t)s->config->limits_memory_bytes;
@@ -147,7 +154,7 @@ static enum kl_executor executor_of(const struct kl_config *c) {
     return KL_EXECUTOR_AUTO;
 }
 
-/* Nobody reaches the server but programs of this machine that are no proxy. */
+/* Returns true if the server can be reached only from this machine, and no proxy is configured. */
 static bool is_private(const struct kl_config *c) {
     return kl_config_is_loopback(c->server_host) && c->server_public_origin[0] == '\0' &&
            c->security_trusted_proxy_ranges.count == 0;
@@ -160,6 +167,7 @@ static void start_links(struct kl_server *s) {
     kl_file_links_start(key, previous, origin[0] ? origin : NULL);
 }
 
+/* Starts the engine with the configured options, attaches the live queries, and joins the cluster if there is one. */
 static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     unsigned query_threads = c->execution_query_threads ? (unsigned)c->execution_query_threads : kl_cpu_count();
@@ -272,6 +280,7 @@ static bool has_star(const struct kl_config_list *list) {
     return false;
 }
 
+/* Returns the CORS options. The joined lists that they point to are owned by `s`. */
 static struct kl_net_cors cors_of(struct kl_server *s) {
     const struct kl_config *c = s->config;
     s->cors_methods = join(&c->security_cors_allowed_methods);
@@ -290,6 +299,7 @@ static struct kl_net_cors cors_of(struct kl_server *s) {
     };
 }
 
+/* Starts the network layer, which opens the listening sockets, and stores the actual port in s->port. */
 static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_net_options o = {
@@ -345,11 +355,12 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     };
     struct kl_net *net;
     KL_TRY(kl_net_start(&o, &net, &s->port, err));
-    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* with the port: see facts.c */
+    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* the release store also publishes s->port; see facts.c */
     return KL_OK;
 }
 
-/* Requests with it wait in the sockets that the server has inherited. */
+/* Reuses the existing local root token after a restart, because requests that carry it may be waiting in the inherited
+ * sockets. Returns false if the token cannot be read. */
 static bool keep_root_token(struct kl_server *s) {
     struct kl_buf path = {0}, token = {0};
     struct kl_err err;
@@ -364,8 +375,8 @@ static bool keep_root_token(struct kl_server *s) {
     return s->root_token;
 }
 
-/* Without the token file everything works but the connection without a password from the same
- * machine. */
+/* Creates the local root token and its file. A failure only logs a warning, because the token is needed only for local
+ * connections without a password. */
 static void write_root_token(struct kl_server *s) {
     char token[65];
     struct kl_err err = {0};
@@ -377,8 +388,9 @@ static void write_root_token(struct kl_server *s) {
     kl_net_set_root_token(s->net, kl_slice_str(token));
 }
 
-/* ---- life ---- */
+/* ---- startup ---- */
 
+/* Starts all components in dependency order. After a failure, the caller frees those that were started. */
 static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_server_check_peers(s->config, err));
     KL_TRY(open_data_dir(s, err));
@@ -417,7 +429,8 @@ enum kl_rc kl_server_start(struct kl_server *s, const struct kl_config *config, 
 
 static void print_problem(void *ctx, const char *problem) { printf("%s\n", problem); }
 
-/* Opening a folder that has none would make one, in which nothing is wrong. */
+/* Fails if the directory contains no database. Otherwise, opening it would create an empty one that passes every
+ * check. */
 static enum kl_rc need_database(const char *folder, struct kl_err *err) {
     char *path = kl_xprintf("%s/rocksdb/CURRENT", folder);
     bool there = access(path, F_OK) == 0;
@@ -429,7 +442,7 @@ static enum kl_rc need_database(const char *folder, struct kl_err *err) {
                      folder, strerror(code));
 }
 
-/* As system.digests has it, of the data of a cluster's server. */
+/* Prints the digest of a cluster node's data, as system.digests shows it. Prints nothing for a standalone server. */
 static enum kl_rc print_digest(struct kl_store *store, struct kl_err *err) {
     struct kl_position at;
     struct kl_buf digest = {0};
@@ -441,6 +454,8 @@ static enum kl_rc print_digest(struct kl_store *store, struct kl_err *err) {
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Opens the data directory, checks it, and prints each problem and a summary. Returns KL_E_CORRUPT if there are
+ * problems. */
 static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
     struct kl_check_report r = {.say = print_problem};
     KL_TRY(need_database(s->config->storage_data_path, err));

@@ -1,5 +1,5 @@
-/* The whole server as one object: what main() starts and stops. The only place that knows every
- * folder. */
+/* The server object, which main() starts and stops. It owns all components, and is the only module that depends on all
+ * of them. */
 #ifndef KL_SERVER_SERVER_H
 #define KL_SERVER_SERVER_H
 
@@ -9,13 +9,13 @@
 #include <pthread.h>
 
 struct kl_server {
-    const struct kl_config *config; /* borrowed */
-    int lock_fd;                    /* of the data directory, -1: none */
+    const struct kl_config *config; /* borrowed from the caller of kl_server_start */
+    int lock_fd;                    /* descriptor that holds the data directory's lock, or -1 */
     char *temp_dir, *staging_dir, *storage_dir, *cache_dir, *exports_dir;
     struct kl_store *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
-    struct kl_oidc *oidc; /* NULL: no identity provider is trusted */
+    struct kl_oidc *oidc; /* NULL if no identity provider is enabled */
     struct kl_snowflake ids;
     struct kl_memory_trimmer *trimmer;
     struct kl_budget *budget;
@@ -24,69 +24,80 @@ struct kl_server {
     struct kl_net *net;
     char *cors_methods, *cors_headers, *cors_expose;
     int port;
-    bool root_token; /* the file stands */
+    bool root_token; /* true if the local root token file exists and must be removed on exit */
     int64_t started_us;
-    /* processor time of late; guarded by cpu_lock */
+    /* most recent CPU usage sample; protected by cpu_lock */
     pthread_mutex_t cpu_lock;
     int64_t cpu_at_us, cpu_used_us;
     double cpu_percent;
-    /* the configuration as last read again; guarded by reload_lock */
+    /* most recently reloaded configuration; protected by reload_lock */
     pthread_mutex_t reload_lock;
     bool is_reloaded;
     struct kl_config reloaded;
 };
 
-/* Everything up to the listening sockets and the root token; connections are served by
- * kl_server_run. On failure nothing is left behind. Blocking. */
+/* Starts all components, opens the listening sockets and writes the local root token. Connections are not served until
+ * kl_server_run. Blocks. On failure, releases everything that it acquired. */
 enum kl_rc kl_server_start(struct kl_server *s, const struct kl_config *config, struct kl_err *err);
-/* Serves on the calling thread until kl_server_stop. */
+/* Serves connections, and blocks the calling thread until kl_server_stop has completed the shutdown. */
 void kl_server_run(struct kl_server *s);
-/* Finishes what was accepted, answers it, ends kl_server_run. Once, from a thread that is not a
- * loop's. */
+/* Finishes the accepted requests, sends their responses, and makes kl_server_run return. Call it only once, and not on
+ * an event loop. */
 void kl_server_stop(struct kl_server *s);
-void kl_server_free(struct kl_server *s); /* accepts a half-started one */
+void kl_server_free(struct kl_server *s); /* Frees all components, even if the server was only partly started. */
 
 /* ---- cluster.c ---- */
+/* Returns true if the server is configured as a cluster node, which means that cluster.peers is not empty. */
 bool kl_server_is_clustered(const struct kl_config *c);
+/* Validates cluster.peers and the settings that a cluster requires. Succeeds for a standalone server. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err);
-/* Before the store is opened: a checkpoint that waits takes its place; a single server's store is put in order. */
+/* Prepares the data directory before the store is opened. Installs a pending snapshot, removes files left by a previous
+ * store, or recovers the write-ahead log of a standalone store that is about to become part of a cluster. */
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err);
-/* Whether the store fits to what is configured: a cluster's or a single server's. */
+/* Fails if the store belongs to a cluster node but the server is configured as standalone. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
+/* Joins the configured cluster. The engine must be started. */
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
-/* kl_server_recover, once the data directory is locked. */
+/* Does the work of kl_server_recover. The caller must hold the data directory's lock. */
 enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err);
-/* Before the port is closed: the other servers pass their writes on to the leader. */
+/* Transfers leadership to another node if this node is the leader. Call it before the port is closed, because the other
+ * nodes forward their writes to the leader through that port. */
 void kl_server_hand_over(struct kl_server *s);
-/* Under which others find this server. */
+/* Writes the URL at which clients and other nodes reach this server to `out`. */
 void kl_server_address(const struct kl_server *s, char *out, size_t size);
 
 /* ---- restart.c ---- */
-void kl_server_inherit(const char *program); /* first of all: takes what the process before has left */
-const char *kl_server_inherited(void);       /* its listening sockets; NULL: this is the first start */
-/* After kl_server_free. listeners: of kl_net_keep_listeners. Returns only when it fails. */
+/* Takes over the listening sockets from before a kl_server_exec, if any. Call it at startup, before any thread is
+ * created. */
+void kl_server_inherit(const char *program);
+/* Returns the list of inherited listening sockets, or NULL if the process was not restarted by kl_server_exec. */
+const char *kl_server_inherited(void);
+/* Restarts the server by replacing the process image, and passes on `listeners`, the list from kl_net_keep_listeners.
+ * Call it after kl_server_free. Returns only on failure. */
 enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_err *err);
 
-/* "READY=1", "STOPPING=1": to the service manager that started the process, if one did. Any thread. */
+/* Sends a state such as "READY=1" or "STOPPING=1" to the service manager, if one started the process. Thread-safe. */
 void kl_server_notify(const char *state);
 
-/* What system.* shows beyond what the engine knows; ctx is the server. */
+/* Returns the callbacks through which system tables get information from outside the engine. Their context is `s`. */
 struct kl_engine_facts kl_server_facts(struct kl_server *s);
 
-/* Opens the log file, anew when there is one, and sets level and format. */
+/* Opens or reopens the log file, and applies the configured log level and format. */
 enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err);
-/* Reopens the log and reads the configuration again: what the log is made from takes effect. From one thread only. */
+/* Reloads the configuration and reopens the log. Only the log's level, format and destinations take effect. Always call
+ * it from the same thread. */
 void kl_server_reload(struct kl_server *s, const struct kl_config_source *source);
-/* The value that holds now. Any thread, and so the next. */
+/* Appends the value of `key` that is currently in effect to `out`. Thread-safe. */
 void kl_server_show_setting(struct kl_server *s, const struct kl_config_key *key, struct kl_buf *out);
-char *kl_server_log_path(struct kl_server *s); /* the caller frees it; NULL: no file */
+/* Returns the path of the current log file, or NULL if there is none. The caller frees it. Thread-safe. */
+char *kl_server_log_path(struct kl_server *s);
 
-/* Looks at everything in the data directory and prints what does not fit together. KL_E_CORRUPT when something does
- * not. */
+/* Checks the entire data directory for consistency, and prints each problem (--check). Returns KL_E_CORRUPT if there is
+ * any. */
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err);
-/* Makes this server the only one of its cluster, and prints what may be lost. */
+/* Makes this server the only node of its cluster, and prints which writes may be lost (--cluster-recover). */
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err);
-/* Reads a backup and prints what is in it. KL_OK: it can be restored. */
+/* Reads a backup and prints a summary of its contents (--verify-backup). Returns KL_OK if it can be restored. */
 enum kl_rc kl_server_verify_backup(const char *path, struct kl_err *err);
 
 #endif

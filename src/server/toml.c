@@ -1,4 +1,4 @@
-/* Reads a configuration's TOML line by line. See toml.h for what it knows. */
+/* Line-based parser for the configuration file. toml.h describes the supported subset of TOML. */
 #include "server/toml.h"
 
 #include <stdio.h>
@@ -8,9 +8,9 @@
 struct parser {
     const char *start, *cur, *end, *line_start;
     int line;
-    size_t section;        /* bytes of path that the last header gave */
-    struct kl_buf path;    /* NUL-terminated when it is handed out */
-    struct kl_arena arena; /* the texts of one value */
+    size_t section;        /* length of the prefix of `path` that the last section header set */
+    struct kl_buf path;    /* dotted path of the current key; NUL-terminated before it is passed to the callback */
+    struct kl_arena arena; /* holds the strings of the current value */
     struct kl_slice items[KL_TOML_MAX_ITEMS];
     struct kl_err *err;
 };
@@ -37,7 +37,7 @@ static void skip_blanks(struct parser *p) {
     }
 }
 
-/* The end of a line, with the comment before it. */
+/* Skips spaces, an optional comment and the newline. Returns false if no newline follows. */
 static bool skip_line_end(struct parser *p) {
     skip_blanks(p);
     if (is_at(p, "#")) {
@@ -53,7 +53,7 @@ static bool skip_line_end(struct parser *p) {
     return true;
 }
 
-/* At the quote. */
+/* Parses a quoted string into p->arena. The cursor must be at the opening quote. */
 static enum kl_rc read_text(struct parser *p, struct kl_slice *ret) {
     static const char from[] = "btnfr\"\\", to[] = "\b\t\n\f\r\"\\";
     struct kl_buf text = {0};
@@ -90,7 +90,7 @@ static bool is_name_char(char c) {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' || c == '-';
 }
 
-/* Appends a name and its dots to the path. */
+/* Parses a name, which may be dotted, and appends it to p->path. */
 static enum kl_rc read_path(struct parser *p) {
     for (;;) {
         struct kl_slice part = kl_slice(p->cur, 0);
@@ -118,7 +118,7 @@ static enum kl_rc read_path(struct parser *p) {
 
 /* ---- values ---- */
 
-/* At the bracket. */
+/* Parses an array of strings into p->items. The cursor must be at the opening bracket. */
 static enum kl_rc read_array(struct parser *p, struct kl_toml *ret) {
     int first_line = p->line;
     ret->items = p->items;
@@ -147,7 +147,7 @@ static enum kl_rc read_array(struct parser *p, struct kl_toml *ret) {
     return KL_OK;
 }
 
-/* true, false or a number. */
+/* Parses an unquoted value: true, false or a number. */
 static enum kl_rc read_word(struct parser *p, struct kl_toml *ret) {
     const char *from = p->cur;
     char digits[64];
@@ -216,6 +216,7 @@ static enum kl_rc read_pair(struct parser *p, struct kl_toml *ret) {
     return read_value(p, ret);
 }
 
+/* Parses one section header or key-value pair and passes it to `visit`. Skips a blank line or a comment line. */
 static enum kl_rc read_line(struct parser *p, kl_toml_visit *visit, void *ctx) {
     if (skip_line_end(p) || p->cur == p->end) {
         return KL_OK;

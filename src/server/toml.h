@@ -1,12 +1,12 @@
-/* The part of TOML that a configuration needs:
+/* Parser for the subset of TOML that the configuration file needs:
  *
  *     [section]          # also [section.inner]
- *     name = "text"      # or 'text', without escapes; names may be dotted, and quoted
- *     name = 42          # a whole number, with _ between digits; a fraction is told apart
+ *     name = "text"      # or 'text', without escapes; names may be dotted or quoted
+ *     name = 42          # an integer, with optional _ between digits; floats are only recognized
  *     name = true
- *     name = ["a", "b"]  # texts; may take several lines
+ *     name = ["a", "b"]  # an array of strings, which may span several lines
  *
- * Dates, texts of several lines, and tables within values are refused, with the line and column where they stand. */
+ * Dates, multi-line strings and inline tables are rejected with an error that gives the line and column. */
 #ifndef KL_SERVER_TOML_H
 #define KL_SERVER_TOML_H
 
@@ -15,16 +15,16 @@
 enum kl_toml_type {
     KL_TOML_STRING,
     KL_TOML_INTEGER,
-    KL_TOML_FLOAT, /* its value is not kept: no setting has one */
+    KL_TOML_FLOAT, /* the value is discarded, because no setting accepts a float */
     KL_TOML_BOOLEAN,
     KL_TOML_ARRAY,
-    KL_TOML_TABLE,  /* [section] */
-    KL_TOML_TABLES, /* [[section]], which no setting is */
+    KL_TOML_TABLE,  /* a [section] header */
+    KL_TOML_TABLES, /* a [[section]] header, which no setting uses */
 };
 
 struct kl_toml {
     enum kl_toml_type type;
-    int line; /* 1-based */
+    int line; /* line number, starting at 1 */
     union {
         struct kl_slice text;
         int64_t integer;
@@ -37,16 +37,18 @@ struct kl_toml {
 };
 
 #define KL_TOML_MAX_BYTES (1u << 20)
-#define KL_TOML_MAX_ITEMS 256 /* of an array */
+#define KL_TOML_MAX_ITEMS 256 /* maximum number of items in an array */
 
-/* A header or a value, with its whole path: "storage.rocksdb.max_open_files". Both are the parser's until it returns.
- * An error ends the parsing. */
+/* Called for each section header and each value, with its full dotted path, such as "storage.rocksdb.max_open_files".
+ * Both arguments are valid only during the call. Returning an error stops the parser. */
 typedef enum kl_rc kl_toml_visit(void *ctx, const char *path, const struct kl_toml *value);
 
-/* In the order of the text. KL_E_INVALID_INPUT with "line L, column C: ..." and the byte position; KL_E_TOO_LARGE; or
- * what `visit` returned. Any thread. */
+/* Parses `text` and calls `visit` in document order. Returns KL_E_INVALID_INPUT for a syntax error, with the message
+ * "line L, column C: ..." and the byte position, KL_E_TOO_LARGE if the input is too long, or the error from `visit`.
+ * Thread-safe. */
 enum kl_rc kl_toml_parse(struct kl_slice text, kl_toml_visit *visit, void *ctx, struct kl_err *err);
 
-const char *kl_toml_type_name(enum kl_toml_type type); /* "a string" */
+/* Returns the type's name for use in messages, such as "a string". */
+const char *kl_toml_type_name(enum kl_toml_type type);
 
 #endif

@@ -1,8 +1,8 @@
-/* Only in builds with ThreadSanitizer: what it says of file descriptors is left out.
+/* Suppresses ThreadSanitizer's reports about file descriptors. This file is linked only into ThreadSanitizer builds.
  *
- * libuv closes its own without libc, which the sanitizer does not see: to it the next one with that number is
- * still the old one, in use by two threads. Races for memory are all reported. The hook and what it
- * asks: compiler-rt's tsan_report.cpp and tsan_debugging.cpp. */
+ * libuv closes its descriptors without calling libc, so the sanitizer misses the close. When the number is reused, it
+ * reports a race between two threads on the old descriptor. Races on memory are still reported. The hook and the
+ * functions that it calls are defined in compiler-rt's tsan_report.cpp and tsan_debugging.cpp. */
 #include <stdbool.h>
 #include <string.h>
 
@@ -12,7 +12,7 @@ int __tsan_get_report_data(void *report, const char **description, int *count, i
 int __tsan_get_report_loc(void *report, unsigned long i, const char **type, void **addr, unsigned long *start,
     unsigned long *size, int *tid, int *fd, int *suppressable, void **trace, unsigned long trace_size);
 
-/* __tsan::OnReport(const ReportDesc *, bool): whether a report is left out. */
+/* Overrides __tsan::OnReport(const ReportDesc *, bool). Returns true to suppress the report. */
 bool on_report(void *report, bool suppressed) __asm__("_ZN6__tsan8OnReportEPKNS_10ReportDescEb");
 
 bool on_report(void *report, bool suppressed) {
@@ -21,7 +21,7 @@ bool on_report(void *report, bool suppressed) {
     unsigned long start, size;
     int n, n_locs = 0, tid, fd, suppressable;
     __tsan_get_report_data(report, &text, &n, &n, &n, &n_locs, &n, &n, &n, trace, 1);
-    if (n_locs > 0) { /* one of locks has none */
+    if (n_locs > 0) { /* a report about locks has no location */
         __tsan_get_report_loc(report, 0, &type, &addr, &start, &size, &tid, &fd, &suppressable, trace, 1);
     }
     return suppressed || strcmp(type, "fd") == 0;

@@ -1,5 +1,5 @@
-/* kalamdb-server --verify-backup: what is in the backup goes to standard output, how far it is to a terminal on
- * standard error. */
+/* Implements kalamdb-server --verify-backup. The backup's contents are listed on standard output, and progress is shown
+ * on standard error if that is a terminal. */
 #include "engine/engine.h"
 #include "server/server.h"
 
