@@ -1,12 +1,14 @@
-/* AS OF, at the end of a statement: PostgreSQL's parser never sees it. */
+/* Parses the AS OF clause at the end of a statement. The clause is removed before the statement reaches PostgreSQL's
+ * parser. */
 #include "sql/command/moment.h"
 #include "sql/stmt.h"
 
-#define TAIL_BYTES 128 /* that the clause may have */
+#define TAIL_BYTES 128 /* maximum length of the clause in bytes */
 
 static bool is_letter(char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; }
 
-/* Every statement is asked, so its tokens are read only if it ends like a moment and has the word OF shortly before. */
+/* Returns true if the statement ends like a timestamp literal or parameter and has the word OF near its end. This cheap
+ * test runs for every statement, and avoids tokenizing most of them. */
 static bool may_end_with_as_of(struct kl_slice stmt) {
     struct kl_slice tail = kl_slice_from(stmt, stmt.len - KL_MIN(stmt.len, (size_t)TAIL_BYTES));
     char last = tail.len > 0 ? tail.ptr[tail.len - 1] : 0;
@@ -20,7 +22,8 @@ static bool may_end_with_as_of(struct kl_slice stmt) {
     return false;
 }
 
-/* Leaves the parser at the moment. Returns where the clause begins; NULL: there is none, or OF is a name. */
+/* Finds an AS OF clause, returns its start, and leaves the parser at its timestamp. Returns NULL if there is no such
+ * clause, for example because OF is a column alias. */
 static const char *find_as_of(struct kl_parser *p) {
     while (p->tok.kind != KL_TOK_END) {
         const char *at = p->tok.text.ptr;

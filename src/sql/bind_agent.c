@@ -1,12 +1,13 @@
-/* The statements that the token of an agent may run. Every statement of such a session passes here when it is bound.
+/* Restricts the statements that an agent's token may run. Every statement of an agent session is checked here at bind
+ * time.
  *
- * The plan decides, never the text, and a kind of plan that is not listed is refused. A plan writes to its `table`
- * only: the steps of a WITH are bound one by one, views cannot be written, and a foreign key never leads from a USER
- * table to a SHARED one. Functions that reach further (file_url, setval, pg_cancel_backend) refuse agents when they are
- * evaluated.
+ * The check uses the plan, never the text, and rejects any kind of plan that is not listed. A plan can write only to
+ * its `table`: the parts of a WITH are bound separately, views are not writable, and a foreign key never leads from a
+ * USER table to a SHARED table. Functions with wider effects (file_url, setval, pg_cancel_backend) reject agents when
+ * they are evaluated.
  *
- * An agent has the role `user`. A statement that this role may not run is bound once more with the role of the token's
- * user, and that plan counts only if it is one that the scopes `define` and `topic` are about. */
+ * An agent has the role `user`. A statement that is denied to this role is bound again with the role of the token's
+ * user. The second plan is accepted only if the scope `define` or `topic` covers its kind. */
 #include "auth/agent.h"
 #include "sql/command/command.h"
 #include "sql/stmt.h"
@@ -26,9 +27,10 @@ static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *
     return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
 }
 
-/* ---- define ----
- * A definition holds for all users and UNDO does not take it back, so an agent only adds, and only to private tables:
- * nothing that removes, replaces, or tests the rows of others, and nothing that can reject their later writes. */
+/* ---- the scope `define` ----
+ * A schema change affects all users, and UNDO cannot revert it. An agent may therefore only add objects, and only for
+ * tables with private rows. It may not drop or replace anything, validate other users' rows, or add anything that could
+ * reject their later writes. */
 
 static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_table_def *def, struct kl_err *err) {
     KL_TRY(kl_auth_may_use_namespace(s->role, def->ns, err));
@@ -40,6 +42,8 @@ static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_ta
     return rc;
 }
 
+/* Checks CREATE VIEW. The view may not replace another, advance a sequence, or read a table that the agent cannot
+ * read. */
 static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t;
     KL_TRY(kl_auth_may_use_namespace(s->role, p->create->ns, err));
@@ -68,7 +72,7 @@ static size_t max_entry_bytes(const struct kl_column *c) {
 /* Rejects an index that could reject a row: a unique one, or a B-tree whose entries can exceed the size limit. Text and
  * vector indexes are updated after the commit and reject nothing. */
 static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
-    size_t bytes = sizeof(int64_t); /* the row's _seq */
+    size_t bytes = sizeof(int64_t); /* every entry includes the row's _seq */
     if (p->index->unique) {
         return kl_agent_refuse(s, "A unique index, which tests the rows of all users,", err);
     }
@@ -108,7 +112,7 @@ static bool has_harmless_default(const struct kl_table *t, const struct kl_colum
 /* Checks ADD COLUMN and CREATE INDEX. */
 static enum kl_rc check_addition(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t = p->table;
-    if (t == NULL) { /* IF EXISTS found none */
+    if (t == NULL) { /* IF EXISTS was given and the table does not exist */
         return KL_OK;
     }
     if (p->kind == KL_PLAN_CREATE_INDEX) {
@@ -120,9 +124,10 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
     return kl_table_is_shared(t) ? kl_agent_refuse(s, "Changing a table that users share", err) : KL_OK;
 }
 
-/* ---- the list ---- */
+/* ---- allowed kinds of plans ---- */
 
-/* The scope under which the role of the token's user counts for a kind of plan; 0: it never does. */
+/* Returns the scope that lets an agent run this kind of plan with the role of the token's user, or 0 if no scope
+ * does. */
 static unsigned scope_for_role(enum kl_plan_kind kind) {
     switch (kind) {
     case KL_PLAN_CREATE_TABLE:
@@ -140,6 +145,7 @@ static unsigned scope_for_role(enum kl_plan_kind kind) {
     }
 }
 
+/* Returns an error unless the agent's token allows the plan. Kinds of plans that are not listed are always rejected. */
 static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     char action[60];
     snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
@@ -164,9 +170,10 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
         return check_write(s, p, err);
-    case KL_PLAN_UNDO: /* of its own changes, and a token's scopes never change */
+    case KL_PLAN_UNDO: /* An agent can undo only its own changes, and the scopes of a token never change. */
         return kl_agent_need(s, KL_AGENT_WRITE, action, err);
-    case KL_PLAN_STANDING: /* with the role `user`: a query of its own user, on a topic that takes such */
+    /* The role `user` can create a standing query only for its own user, and only on a topic that allows this. */
+    case KL_PLAN_STANDING:
         return kl_agent_need(s, KL_AGENT_TOPIC, "A standing query", err);
     case KL_PLAN_CREATE_TABLE:
         return check_new_table(s, p->create, err);
@@ -185,7 +192,8 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     }
 }
 
-/* A command that was denied to the role `user`. Its error stays unless the second plan has a better one. */
+/* Binds a command that was denied to the role `user` again with the role of the token's user. If that does not yield an
+ * allowed plan, the original error is preserved, unless the second attempt has a more specific one. */
 static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_bound *ret, struct kl_err *err) {
     struct kl_session raised = *ctx->session;

@@ -1,11 +1,13 @@
-/* The text of a subscription's query. Queries that differ in literals share a plan, so the plan keeps the text once, as
- * its first caller wrote it, with a hole for each literal; with the values of one of them it is whole again. Parameters
- * are filled in before: then they are literals like others. */
+/* Binds the query of a subscription, and reconstructs its text.
+ *
+ * Queries that differ only in literals share a plan. The plan stores the text of the first such query, with a
+ * placeholder for each literal. Substituting the values of a subscription yields its own text. Parameters are replaced
+ * with literals before binding, so they need no special handling. */
 #include "sql/func/func.h"
 #include "sql/standing.h"
 #include "sql/stmt.h"
 
-#define HOLE '\x01' /* never in the text of a shape */
+#define HOLE '\x01' /* marks a literal in the stored text; the text of a fingerprint never contains this byte */
 
 enum kl_rc kl_sql__live_text_keep(
     struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err) {
@@ -37,7 +39,8 @@ void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t
     }
 }
 
-/* $1 means what a literal in its place would: text has no type yet, a number is one value whatever stands before it. */
+/* Appends a parameter value as a literal with the same meaning. Strings and JSON stay untyped, and a negative number is
+ * parenthesized so that it cannot combine with a preceding operator. */
 static void put_param(const struct kl_val *v, struct kl_buf *out) {
     struct kl_val text = kl_val_text(kl_val_slice(v));
     size_t at = out->len;
@@ -50,7 +53,8 @@ static void put_param(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
-/* x = ANY($1): written as ARRAY[..] each value is a literal, and the condition one over rows. */
+/* Appends the parameter of x = ANY($1) as ARRAY[...], so that each element is a literal and the condition can be
+ * evaluated on single rows. Returns false if the value is not a non-empty array. */
 static bool put_array(const struct kl_val *v, struct kl_arena *arena, struct kl_buf *out) {
     struct kl_array a;
     if (v->null || !kl_type_is_varlen(v->type) || !kl_sql__read_array(kl_val_slice(v), arena, &a) || a.n == 0) {
@@ -82,7 +86,7 @@ enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *par
     struct kl_tok t;
     const char *done = query.ptr;
     enum kl_rc rc = KL_OK;
-    enum { NONE, ANY, OPEN } before = NONE; /* ANY ( */
+    enum { NONE, ANY, OPEN } before = NONE; /* tracks whether the preceding tokens are "ANY (" or "ALL (" */
     kl_buf_init(&out, (size_t)1 << 20);
     kl_sql__scan_init(&s, query);
     for (kl_sql__scan(&s, &t); rc == KL_OK && t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&s, &t)) {
@@ -109,6 +113,8 @@ enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *par
 
 /* ---- binding ---- */
 
+/* Parses and binds a subscription query whose parameters have been substituted. Error positions are adjusted to refer
+ * to `query`. */
 static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err) {
     struct kl_sql_ctx live = *ctx;
@@ -129,7 +135,7 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
     if (err && err->position > 0) {
         err->position = KL_MAX(err->position + text.shift, 1);
     }
-    if (rc == KL_E_EXEC || rc == KL_E_TYPE) { /* the request is at fault, not its execution */
+    if (rc == KL_E_EXEC || rc == KL_E_TYPE) { /* at bind time these errors mean that the query is invalid */
         rc = KL_E_INVALID_SQL;
         if (err) {
             err->rc = rc;
@@ -150,7 +156,7 @@ enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query,
     }
     rc = rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(whole, true, rc, err) : rc;
     if (rc != KL_OK && err && whole.ptr != query.ptr) {
-        err->position = 0; /* of a text that the caller does not have */
+        err->position = 0; /* the position refers to the substituted text, which the caller does not have */
     }
     return rc;
 }

@@ -1,4 +1,4 @@
-/* EXPLAIN: a plan as lines of text.
+/* Formats a plan as the text lines of EXPLAIN. For example:
  *
  *     Native select from app.messages
  *       Partition: the caller's own
@@ -7,8 +7,8 @@
  *       Order: n DESC, sorted
  *       Limit: 50
  *
- * It shows what the caller wrote and the names that the caller may read, and nothing of the rows. Steps and
- * subqueries stand below the query that they belong to. */
+ * The output contains only expressions that the caller wrote and names that the caller may read, and no row data. Steps
+ * and subqueries are indented below the query that they belong to. */
 #include "sql/explain.h"
 #include "sql/exec/stages.h"
 #include "sql/explain_path.h"
@@ -17,26 +17,26 @@
 #include "sql/plan/guard.h"
 #include "sql/stmt.h"
 
-/* ---- the plan ---- */
+/* ---- expressions and clauses ---- */
 
-#define GIVEN_BYTES 200 /* of the text of a given value, which may be made of others */
+#define GIVEN_BYTES 200 /* limit on the text of an outer parameter, which can contain other outer parameters */
 
 struct print {
     struct kl_buf *out;
     int indent;
-    const struct kl_plan *plan; /* that has the subqueries of the path at hand */
+    const struct kl_plan *plan; /* the plan being printed, which contains the subqueries of its access paths */
     const struct kl_table *table;
-    struct kl_slice *names; /* of the slots */
+    struct kl_slice *names; /* column name for each slot */
     size_t n_names;
     struct kl_arena *arena;
-    const struct kl_slice *given;      /* what the query at hand is given, as text */
-    const struct kl_step_stats *stats; /* by step; NULL: nothing has run */
-    const struct kl_ways *ways;        /* likewise */
-    /* subqueries in the order in which they were named; they are shown after the lines that name them */
+    const struct kl_slice *given;      /* text of each outer parameter of the current query */
+    const struct kl_step_stats *stats; /* statistics indexed by step number, or NULL if the plan has not run */
+    const struct kl_ways *ways;        /* access path statistics, or NULL if the plan has not run */
+    /* Subqueries in the order of their first reference. Each is printed after the lines that refer to it. */
     const struct kl_expr *named[KL_PLAN_STEPS_MAX];
     size_t n_named;
     bool is_shown[KL_PLAN_STEPS_MAX];
-    bool is_shared_shown[KL_PLAN_STEPS_MAX]; /* by the number of its step */
+    bool is_shared_shown[KL_PLAN_STEPS_MAX]; /* whether each shared step has been printed, indexed by step number */
 };
 
 static void line(struct print *p, const char *label) {
@@ -53,6 +53,8 @@ static void put_expr(struct print *p, const struct kl_expr *e, struct kl_buf *ou
 
 static void expr(struct print *p, const struct kl_expr *e) { put_expr(p, e, p->out); }
 
+/* Prints an outer parameter or a subquery reference, as a callback of the expression printer. A subquery is numbered
+ * and recorded so that its plan can be printed later. */
 static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *out) {
     struct print *p = ctx;
     if (e->kind == KL_EXPR_KIND_GIVEN) {
@@ -98,7 +100,8 @@ static void access_path(struct print *p, const struct kl_access_path *a) {
     kl_sql__explain_path(&(struct kl_path_print){p->out, p->indent, p->plan, p->table, &names, p->ways}, a);
 }
 
-/* The names of the policies, as they add up. */
+/* Prints the names of the policies in a policy filter, combining permissive policies with OR and restrictive policies
+ * with AND. */
 static void guard_parts(struct print *p, const struct kl_guard *g) {
     size_t permissive = 0, n = 0;
     for (size_t i = 0; i < g->n_parts; i++) {
@@ -137,6 +140,8 @@ static void filter(struct print *p, const struct kl_expr *e) {
     }
 }
 
+/* Prints the Order line, including whether the rows need sorting. `ordered` is true if the access path already returns
+ * them in order. */
 static void order(struct print *p, const struct kl_select *s, bool ordered) {
     for (size_t i = 0; i < s->n_order_asked; i++) {
         const struct kl_order_key *k = &s->order[i];
@@ -164,6 +169,7 @@ static void grouping(struct print *p, const char *label, const struct kl_groupin
     }
 }
 
+/* Prints the lines for GROUP BY, aggregates, HAVING, window functions and DISTINCT. */
 static void stages(struct print *p, const struct kl_select *s) {
     static const struct kl_stages none;
     const struct kl_stages *all = s->stages ? s->stages : &none;
@@ -183,11 +189,12 @@ static void stages(struct print *p, const struct kl_select *s) {
     grouping(p, "Distinct on: ", &all->distinct);
 }
 
-/* All that follows the rows of FROM. path: by which the first of them come, or NULL. */
+/* Prints all clauses that are applied after FROM, from the filter to OFFSET. `path` is the access path that produces
+ * the rows, or NULL. */
 static void clauses(struct print *p, const struct kl_select *s, const struct kl_access_path *path, bool one_row) {
     filter(p, s->filter);
     stages(p, s);
-    if (!one_row) { /* which has no order */
+    if (!one_row) { /* a single row needs no ordering */
         order(p, s, s->n_order == 0 || (path && path->ordered));
     }
     const struct kl_expr *counts[] = {s->limit, s->offset};
@@ -208,7 +215,8 @@ static struct kl_slice step_name(const struct kl_step *s) {
     return s->name.len > 0 ? s->name : kl_slice_str(s->table ? s->table->name : "query");
 }
 
-/* A query that the binder has put around a table has no names of its own. */
+/* Returns the qualified column name for a slot. A subquery that the binder has wrapped around a table has no column
+ * names, so the name is taken from inside it. */
 static struct kl_slice slot_name(struct print *p, const struct kl_select *sel, size_t slot) {
     const struct kl_step *s = sel->steps;
     while (slot >= s->first + s->n_slots) {
@@ -235,6 +243,7 @@ static void set_step_names(struct print *p, const struct kl_select *sel) {
     }
 }
 
+/* Prints the row counts, number of executions and elapsed time of a step for EXPLAIN ANALYZE. */
 static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *did) {
     if (did->asked == 0) {
         text(p, " (never asked)");
@@ -244,7 +253,8 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
     if (s->table) {
         read += kl_sql__rows_passed_over(p->ways, s->path) + kl_sql__rows_passed_over(p->ways, &s->whole);
     }
-    /* Rows of NULLs, and kept ones that match again, are passed on without being read. */
+    /* A step can return more rows than it reads, because of NULL-extended rows and materialized rows that match
+     * repeatedly. */
     kl_buf_printf(p->out, did->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
         (unsigned long long)did->passed, (unsigned long long)read);
     if (did->asked > 1) {
@@ -254,7 +264,7 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
     kl_buf_printf(p->out, "%s, %.3f ms)", s->table && did->in_memory ? ", in memory" : "", (double)did->ns / 1e6);
 }
 
-/* The subqueries from `first` on that have been named and not shown. */
+/* Prints the plans of the referenced subqueries that have not been printed yet, starting at index `first`. */
 static void subqueries(struct print *p, size_t first) {
     for (size_t i = first; i < p->n_named; i++) {
         const struct kl_expr *e = p->named[i];
@@ -306,7 +316,8 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     p->indent--;
 }
 
-/* Subqueries in what no line shows. */
+/* Records the subqueries of an expression that does not appear in the output, such as an output column, so that their
+ * plans are still printed. */
 static void name_subqueries(struct print *p, const struct kl_expr *e) {
     struct kl_buf unseen = {0};
     if (e && e->flags & KL_EXPR_QUERY) {
@@ -335,7 +346,8 @@ static void one_order(struct print *p, const struct kl_select *s) {
     subqueries(p, named);
 }
 
-/* The order that has run, else the first one; of the others only the names. */
+/* Prints the join order that ran, or the first order if none has run. For the other orders, prints only the names of
+ * their steps. */
 static void orders(struct print *p, const struct kl_select *all) {
     const struct kl_select *shown = all;
     for (const struct kl_select *s = all; s; s = s->other) {
@@ -354,7 +366,8 @@ static void orders(struct print *p, const struct kl_select *all) {
     }
 }
 
-/* given: over the row of the query around it. */
+/* Prints a query that consists of steps. `outer_params` are the expressions for its outer parameters, which refer to
+ * the row of the enclosing query. */
 static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given) {
     struct kl_slice *texts = KL_ARENA_ARRAY(p->arena, struct kl_slice, n_given + 1), *names = p->names;
     const struct kl_slice *outer = p->given;
@@ -376,6 +389,7 @@ static void query(struct print *p, const struct kl_select *s, const struct kl_ex
 
 /* ---- statements ---- */
 
+/* Prints the plan of a native SELECT. */
 static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_select *s = plan->select;
     line(p, "Native select");
@@ -396,6 +410,7 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
     p->indent--;
 }
 
+/* Prints the plan of a DuckDB query: the access path of each scan, and the SQL that is sent to DuckDB. */
 static void duck_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_plan_duck *d = plan->duck;
     line(p, "DuckDB select");
@@ -417,6 +432,7 @@ static void duck_plan(struct print *p, const struct kl_plan *plan, struct kl_are
 
 static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena);
 
+/* Prints the plan of an INSERT, UPDATE or DELETE, including its policies and any query that supplies its rows. */
 static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
     const char *verb = plan->kind == KL_PLAN_INSERT   ? "Insert into "
                        : plan->kind == KL_PLAN_UPDATE ? "Update "
@@ -449,6 +465,7 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
     p->indent--;
 }
 
+/* Prints a plan of any kind. For a plan that is neither a query nor DML, prints only the name of its kind. */
 static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
     p->plan = plan;
     switch (plan->kind) {

@@ -1,25 +1,27 @@
-/* EXPLAIN ANALYZE: what a run has to tell beside its plan. */
+/* EXPLAIN ANALYZE: the execution statistics that are displayed with a plan. */
 #ifndef KL_SQL_EXPLAIN_H
 #define KL_SQL_EXPLAIN_H
 
 #include "sql/exec/join.h"
 
-/* How the rows of a path were reached, which is decided each time that it is asked. */
+/* Statistics for one alternative of a planned access path. The engine chooses among the alternatives each time that it
+ * executes the path. */
 struct kl_way {
     const struct kl_access_path *path;
-    const struct kl_access_path *by; /* the path itself, one of its others, or NULL: the whole partition */
-    int64_t times;                   /* one less when another way takes over */
-    uint64_t walked;                 /* entries of the path, before this way took over */
-    uint64_t passed_over;            /* rows that were read and not delivered */
-    uint64_t counted;                /* entries that stood for their rows */
+    /* the alternative that was read: `path`, one of path->others, or NULL for a partition scan */
+    const struct kl_access_path *by;
+    int64_t times;        /* number of executions; decremented if the scan switches to another alternative */
+    uint64_t walked;      /* entries read from `path` before the scan switched to this alternative */
+    uint64_t passed_over; /* number of rows that were read but not returned */
+    uint64_t counted;     /* number of index entries that were counted without reading their rows */
 };
 struct kl_ways {
     struct kl_way list[KL_PLAN_STEPS_MAX];
     size_t n;
 };
 
-/* As kl_sql_explain, with the orders of steps that have run, what each step has done, and by which ways. stats: by
- * their numbers. */
+/* Appends the plan like kl_sql_explain, but shows the join orders that ran, the statistics of each step, and the access
+ * paths that were used. `stats` is indexed by step number. */
 void kl_sql_explain_run(
     const struct kl_plan *p, const struct kl_step_stats *stats, const struct kl_ways *ways, struct kl_buf *out);
 

@@ -1,7 +1,8 @@
-/* The options of EXPLAIN. */
+/* Parses the options of EXPLAIN. */
 #include "sql/command/parse.h"
 #include "sql/stmt.h"
 
+/* Parses the boolean value of an option. An omitted value means true. */
 static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
     static const struct {
         const char *word;
@@ -21,6 +22,7 @@ static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
         KL_FMT(p->tok.text));
 }
 
+/* Parses one option of EXPLAIN (...) and updates the mode in *ret. POLICIES takes precedence over ANALYZE. */
 static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
     bool on;
     if (kl_sql__take(p, "analyze")) {
@@ -34,7 +36,7 @@ static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
         return KL_OK;
     }
     if (kl_sql__take(p, "verbose")) {
-        return take_switch(p, &on); /* the plan is always shown whole */
+        return take_switch(p, &on); /* VERBOSE has no effect, because the full plan is always shown */
     }
     bool format = kl_sql__take(p, "format");
     if (format && kl_sql__take(p, "text")) {

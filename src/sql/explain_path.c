@@ -1,4 +1,5 @@
-/* EXPLAIN: how the rows of one table are reached. After a run, the way that was taken and those that were not. */
+/* Prints the access path of one table for EXPLAIN. After execution, also shows which alternatives were used and which
+ * were not. */
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
 #include "sql/plan/guard.h"
@@ -40,7 +41,8 @@ static void list(const struct kl_path_print *p, const struct kl_access_path *a) 
     }
 }
 
-/* "a = 1, b > 2" of the range's columns, after `comma`. */
+/* Prints the conditions on the key or index columns `cols`, such as "a = 1, b > 2". `comma` is the separator to print
+ * before the first condition. */
 static void bounds(
     const struct kl_path_print *p, const struct kl_access_path *a, const uint16_t *cols, const char *comma) {
     static const char *const ops[] = {" > ", " >= ", " < ", " <= ", " IS NOT NULL", " LIKE "};
@@ -76,6 +78,7 @@ static void bounds(
     }
 }
 
+/* Prints the index or primary key of an access path with its range conditions, including those of each OR arm. */
 static void ranges(const struct kl_path_print *p, const struct kl_access_path *a) {
     if (!a->index_id && !a->by_key) {
         for (size_t i = 0; i < a->n_arms; i++) {
@@ -114,7 +117,7 @@ static void rows(const struct kl_path_print *p, const struct kl_access_path *a) 
     }
 }
 
-/* ---- the way that was taken ---- */
+/* ---- alternatives of an access path ---- */
 
 static struct kl_way way_of(
     const struct kl_ways *all, const struct kl_access_path *path, const struct kl_access_path *by) {
@@ -126,7 +129,8 @@ static struct kl_way way_of(
     return (struct kl_way){.path = path, .by = by};
 }
 
-/* The ways to the rows of a path, from 0 to n_others + 1: itself, its others, the scan. */
+/* Returns the statistics for alternative i of an access path: 0 is the path itself, 1 to n_others are its `others`, and
+ * n_others + 1 is the partition scan. */
 static struct kl_way nth_way(const struct kl_ways *all, const struct kl_access_path *a, size_t i) {
     return way_of(all, a, i == 0 ? a : i <= a->n_others ? &a->others[i - 1] : NULL);
 }
@@ -142,7 +146,7 @@ uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_acc
     return n;
 }
 
-/* all: how often the path was asked. */
+/* Prints the line for an alternative that was used. `all` is the total number of executions of the access path. */
 static void taken(const struct kl_path_print *p, const struct kl_way *w, const char *label, int64_t all) {
     line(p, label);
     w->by ? ranges(p, w->by) : text(p, "rows by _seq");
@@ -157,7 +161,8 @@ static void taken(const struct kl_path_print *p, const struct kl_way *w, const c
     }
 }
 
-/* What was read, then what was not. Of a path that has not run, what may be. */
+/* Prints the alternatives that were used, followed by those that were not. If the path has not run, prints the planned
+ * path followed by its possible alternatives. */
 static void ways(const struct kl_path_print *p, const struct kl_access_path *a, const char *label) {
     int64_t all = 0;
     uint64_t walked = 0;
@@ -202,7 +207,7 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         return;
     }
     if (!a->nearest && a->n_others > 0 && way_of(p->ways, a->others, a->others).times > 0) {
-        ways(p, a->others, "Access: "); /* a skip scan */
+        ways(p, a->others, "Access: "); /* a skip scan was used instead of the planned path */
         return;
     }
     line(p, "Access: ");

@@ -1,4 +1,4 @@
-/* The lines of EXPLAIN about one table's path. */
+/* Prints the EXPLAIN lines that describe the access path of one table. */
 #ifndef KL_SQL_EXPLAIN_PATH_H
 #define KL_SQL_EXPLAIN_PATH_H
 
@@ -8,15 +8,15 @@
 struct kl_path_print {
     struct kl_buf *out;
     int indent;
-    const struct kl_plan *plan; /* that has the subqueries of the path */
+    const struct kl_plan *plan; /* the plan that contains the subqueries to which the path refers */
     const struct kl_table *table;
     const struct kl_expr_names *names;
-    const struct kl_ways *ways; /* NULL: nothing has run */
+    const struct kl_ways *ways; /* execution statistics, or NULL if the plan has not run */
 };
 
-/* Appends lines to those that p->out has. */
+/* Appends the Partition and Access lines for an access path to p->out. Each line is preceded by a newline. */
 void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a);
-/* Rows that the sources of a path have read besides those that they delivered. */
+/* Returns the number of rows that were read but not returned, summed over all alternatives of an access path. */
 uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_access_path *a);
 
 #endif

@@ -1,16 +1,15 @@
-/* From text to plan.
+/* Turns SQL text into plans.
  *
- *   text --kl_sql_split--> statements --kl_sql_bind--> plan (shared, immutable) + values (of this execution)
+ *   text --kl_sql_split--> statements --kl_sql_bind--> plan (shared, immutable) + values (for this execution)
  *
- * kl_sql_bind scans the statement, replaces literals by parameters, which gives its shape, and looks the shape up in
- * the caller's plan cache. On a miss KalamDB's own statements go through a recursive-descent parser, everything else
- * through PostgreSQL's parser; the binder resolves names, types and permissions against one catalog snapshot. Nothing
- * after the binder sees a parse tree. When the shape cannot be planned with parameters in place of its literals, or
- * fails, the statement is planned again as it was written, so that messages and positions are about what the caller
- * wrote.
+ * kl_sql_bind scans a statement and replaces its literals with parameters. It looks up the resulting fingerprint in the
+ * caller's plan cache. On a miss, KalamDB's own statements are parsed by a recursive-descent parser, and all others by
+ * PostgreSQL's parser. The binder then resolves names, types and permissions against one catalog snapshot. No later
+ * stage sees a parse tree. If the fingerprint cannot be planned with parameters in place of the literals, the statement
+ * is planned again from its original text, so that error messages and positions refer to what the caller wrote.
  *
- * A plan is valid for one catalog version; executors compare table identity and version again where it matters
- * (writers). */
+ * A plan is valid for one catalog version. Executors check the table's identity and version again where necessary, such
+ * as on the writer thread. */
 #ifndef KL_SQL_H
 #define KL_SQL_H
 
@@ -19,30 +18,37 @@
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/statement.h"
 
-/* params: $1.. ; strings are KL_VAL_UNKNOWN text, JSON arrays and objects too. KL_E_INVALID_PARAMETER when a $n has no
- * value. Values may be left over, since the statements of a request share them: kl_sql_check_params looks at its whole
- * text. */
+/* Binds one statement. The caller releases *ret with kl_bound_release. `params` holds the values of $1, $2 and so on;
+ * strings, JSON arrays and JSON objects are passed as KL_VAL_UNKNOWN text. Returns KL_E_INVALID_PARAMETER if a
+ * parameter has no value. Unused values are allowed, because all statements of a request share them;
+ * kl_sql_check_params checks them against the whole request. */
 enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const struct kl_val *params, size_t n_params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
-/* Whether it is one of KalamDB's own statements, also inside EXECUTE AS USER: not a query, no change of rows. */
+/* Returns true if the statement is one of KalamDB's own commands rather than a query or DML. For EXECUTE AS USER, tests
+ * the wrapped statement. */
 bool kl_sql_is_command(struct kl_slice stmt);
-/* The name inside EXECUTE AS USER 'name' (...), without binding, so that the caller can make the session it runs with:
- * ret_user.ptr NULL when the statement is none. The name may be a parameter. ret_inner is the wrapped statement. */
+/* Parses EXECUTE AS USER 'name' (statement) without binding it, so that the caller can create the session to run it in.
+ * The name may be a parameter. Sets *ret_user to the name and *ret_inner to the wrapped statement. For any other
+ * statement, returns KL_OK with a NULL ret_user->ptr. */
 enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, struct kl_arena *arena,
     struct kl_slice *ret_user, struct kl_slice *ret_inner, struct kl_err *err);
-/* And such a statement again. */
+/* Appends the statement EXECUTE AS USER 'user' (inner). This is the inverse of kl_sql_execute_as. */
 void kl_sql_as_text(struct kl_slice user, struct kl_slice inner, struct kl_buf *out);
-/* The query of a subscription: SELECT .. or SUBSCRIBE TO ..; plan kind SUBSCRIBE. One table, its columns and a native
- * condition make plan->live; any other SELECT plan->query, to be run again when what it reads has changed, with the
- * same values. Texts that differ in literals share a plan through ctx->cache. Refused is what changes without a change
- * of rows (clock, chance), system tables, and what reads no table: KL_E_INVALID_SQL, KL_E_UNSUPPORTED,
- * KL_E_PERMISSION_DENIED, KL_E_NOT_FOUND. Names may be qualified ns.table.col. */
+/* Binds the query of a subscription, SELECT or SUBSCRIBE TO, into a plan of kind KL_PLAN_SUBSCRIBE. The caller releases
+ * *ret with kl_bound_release. A query for columns of one table with a native condition sets plan->live. Any other
+ * SELECT sets plan->query, which is run again with the same values when the rows that it reads change. Queries that
+ * differ only in literals share a plan through ctx->cache. Column names may be qualified as ns.table.col.
+ *
+ * Rejects queries whose result can change without a row change (clock or random functions), queries on system tables,
+ * and queries that read no table. Errors are KL_E_INVALID_SQL, KL_E_UNSUPPORTED, KL_E_PERMISSION_DENIED and
+ * KL_E_NOT_FOUND. */
 enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query, const struct kl_params *params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
-/* The SELECT of a subscription as text, with its values in place. */
+/* Appends the SELECT text of a subscription, with `vals` written as literals. */
 void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t n_vals, struct kl_buf *out);
-/* EXPLAIN: lines of text, newline-separated: executor, access path with the index chosen, filter, sort, what DuckDB is
- * asked; names and conditions as the caller wrote them. Nothing of the rows. */
+/* Appends the EXPLAIN output for a plan as newline-separated lines: the executor, the access path and chosen index, the
+ * filter, the sort order, and any SQL that is sent to DuckDB. Names and conditions appear as the caller wrote them. The
+ * output contains no row data. */
 void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out);
 
 #endif

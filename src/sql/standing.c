@@ -1,6 +1,7 @@
 /* Binds the SELECT of a standing query, and evaluates it for one row or group. See standing.h.
  *
- * Aggregates are those from which a row can be taken out exactly: counts, and sums and averages of exact numbers. */
+ * Only aggregates from which a row can be removed exactly are supported: counts, and sums and averages of exact
+ * numbers. */
 #include "sql/standing.h"
 #include "sql/exec/agg.h"
 #include "sql/exec/reads.h"
@@ -27,6 +28,7 @@ struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena
 
 #define ONE_TABLE "Select from one table, and let the consumer look up the rest when it gets the message."
 
+/* Checks that the query reads only the live rows of a single stored, non-temporary table that has a primary key. */
 static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t = p->table;
     if (kl_plan_has_steps(p) || p->uses & KL_USES_SETS) {
@@ -52,6 +54,8 @@ static enum kl_rc check_timeless(const struct kl_expr *e, struct kl_err *err) {
                                                : KL_OK;
 }
 
+/* Checks that the output columns do not read the clock, and that their names are unique and not reserved for
+ * messages. */
 static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
     for (size_t i = 0; i < s->n_output; i++) {
         struct kl_slice name = s->cols[i].name;
@@ -69,6 +73,8 @@ static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Checks that every aggregate is a count, or a sum or average of exact numbers, without DISTINCT and without reading
+ * the clock. */
 static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err) {
     for (const struct kl_agg *a = s->aggs; a < s->aggs + s->n_aggs; a++) {
         bool sums = a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG;
@@ -101,6 +107,7 @@ static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
     return check_timeless(s->having, err);
 }
 
+/* Checks that a bound SELECT uses only features that a standing query can maintain incrementally. */
 static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     const struct kl_select *s = p->select;
@@ -197,7 +204,8 @@ static bool is_in_range(const struct kl_range_values *r, const struct kl_val *v)
     return r->n_in == 0 && (r->lo.null || kl_val_cmp(v, &r->lo) >= 0) && (r->hi.null || kl_val_cmp(v, &r->hi) <= 0);
 }
 
-/* A row outside of the ranges is mostly not tested at all, so its answer must not depend on being tested. */
+/* The engine usually skips a row that is outside the ranges without evaluating the filter. To get the same outcome
+ * either way, an evaluation error for such a row is treated as no match. */
 enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     const struct kl_select *s = p->select;
     const struct kl_range_values *r;
@@ -223,7 +231,8 @@ enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, stru
     const struct kl_select *s = p->select;
     for (size_t i = 0; i < s->n_output; i++) {
         struct kl_val v;
-        if (kl_slice_eq_str(s->cols[i].name, "_deleted")) { /* of `*`: the message says what happened */
+        if (kl_slice_eq_str(s->cols[i].name, "_deleted")) {
+            /* Omit _deleted, which comes from `*`, because the message already reports the kind of change. */
             continue;
         }
         KL_TRY(kl_expr_eval(s->output[i], ev, &v, err));

@@ -1,54 +1,69 @@
-/* The SELECT of a standing query: which ones can be kept up to date from one row at a time, and what a row means for
- * the answer. Nothing here has state; engine/standing/ keeps it.
+/* Binds and evaluates the SELECT of a standing query. These functions decide which queries can be maintained
+ * incrementally, one row at a time, and compute the effect of a row on the result. They are stateless; the state is in
+ * engine/standing/.
  *
- * The plan is that of the same SELECT over HTTP, so the two cannot disagree. `ev` has the values of the query, the time
- * to evaluate at, and the plan's slots as its row. */
+ * A standing query uses the same plan as the same SELECT sent over HTTP, so their results cannot differ. In all
+ * functions, `ev` holds the query's values, the evaluation time, and the current row in the layout of the plan's
+ * slots. */
 #ifndef KL_SQL_STANDING_H
 #define KL_SQL_STANDING_H
 
 #include "sql/sql.h"
 
-#define KL_STANDING_TEXT_MAX 8192 /* bytes, with the values of parameters in it */
+#define KL_STANDING_TEXT_MAX 8192 /* maximum query length in bytes, after parameters are substituted */
 
-/* *ret becomes the text with its parameters written as literals, in the arena; it stays as it is when there are none
- * (bind_live.c). */
+/* Sets *ret to a copy of the query, allocated in the arena, in which parameters are replaced by literals. Leaves *ret
+ * unchanged if the query has no parameters. Fails if a parameter has no value or the result exceeds 1 MiB. Implemented
+ * in bind_live.c. */
 enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);
-/* A native SELECT of one USER or SHARED table with a primary key. KL_E_UNSUPPORTED names what cannot stand. */
+/* Binds a standing query, which must be a native SELECT from one USER or SHARED table with a primary key. Returns
+ * KL_E_UNSUPPORTED, naming the construct, for any unsupported query. The caller releases *ret with kl_bound_release. */
 enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* For a bound query; the caller sets row and now_us. */
+/* Returns an evaluation context for a bound standing query, and initializes its budget in *steps. The caller sets `row`
+ * and `now_us`. */
 struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena, struct kl_steps *steps);
 
 /* ---- rows ---- */
-/* The ranges that the filter requires of single columns at any time, linked by `next`. *ret NULL: nothing. */
+/* Returns the single-column ranges that a row must be in to match the filter, ignoring bounds that depend on the clock.
+ * The list is allocated in ev->arena and linked by `next`. *ret is NULL if there are no such ranges. */
 enum kl_rc kl_standing_ranges(const struct kl_plan *p, struct kl_eval *ev, const struct kl_range_values **ret);
-/* The filter. It never fails for a row outside of those ranges. */
+/* Evaluates the filter for the current row. Never fails for a row that is outside the ranges of kl_standing_ranges. */
 enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *ret, struct kl_err *err);
-/* Appends the selected columns as members of a JSON object, each followed by a comma. */
+/* Appends the selected columns as members of a JSON object, each followed by a comma. Returns KL_E_TOO_LARGE if they do
+ * not fit in `out`. */
 enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, struct kl_buf *out, struct kl_err *err);
 
 /* ---- time (standing_time.c) ---- */
+/* Returns true if the filter reads the clock, so that its result for a row can change as time passes. */
 bool kl_standing_is_timed(const struct kl_plan *p);
-/* Whether the moments can be found at which the filter changes its answer. KL_E_UNSUPPORTED. */
+/* Checks that it is possible to compute the times at which the result of the filter changes. Returns KL_E_UNSUPPORTED
+ * otherwise. */
 enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err);
-/* The first microsecond after ev->now_us at which the filter may come out differently for the row; 0: none. */
+/* Sets *ret to the first time after ev->now_us, in microseconds, at which the result of the filter may change for the
+ * current row, or to 0 if there is none. Fails if the budget is exhausted. */
 enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err);
 
 /* ---- groups ---- */
+/* Returns true if the query has aggregates or GROUP BY. */
 bool kl_standing_is_grouped(const struct kl_plan *p);
-size_t kl_standing_n_keys(const struct kl_plan *p); /* of GROUP BY; at most KL_PK_COLS_MAX */
+/* Returns the number of GROUP BY keys, which is at most KL_PK_COLS_MAX. */
+size_t kl_standing_n_keys(const struct kl_plan *p);
+/* Evaluates the GROUP BY keys for the current row into `ret`, which must have space for kl_standing_n_keys values. */
 enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-/* One aggregate of one group. It begins as zeros. Terms are added up by their sign, so that taking one out never
- * overflows. */
+/* The state of one aggregate in one group, initially all zeros. Positive and negative terms are summed separately, so
+ * that removing a term can never overflow. */
 struct kl_standing_sum {
     int64_t count;
-    struct kl_val by_sign[2]; /* DECIMALs: of the terms from 0 up, and of those below */
+    struct kl_val by_sign[2]; /* DECIMAL sums of the non-negative terms [0] and of the negative terms [1] */
 };
-/* Adds the row to the sums of its group (sign 1), or takes it out again (-1). */
+/* Adds the current row to the aggregates of its group if `sign` is 1, or removes it if `sign` is -1. `sums` has one
+ * element per aggregate. */
 enum kl_rc kl_standing_count(
     const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err);
-/* Sets ev->results for kl_standing_project, and tests HAVING. The row is any that is or was in the group. */
+/* Computes the aggregate results into ev->results for kl_standing_project, and sets *ret to the result of HAVING. The
+ * current row may be any row that is or was in the group. */
 enum kl_rc kl_standing_having(
     const struct kl_plan *p, struct kl_eval *ev, const struct kl_standing_sum *sums, bool *ret, struct kl_err *err);
 

@@ -1,21 +1,22 @@
-/* The moments at which time alone changes what a filter says of a row.
+/* Finds the transitions of a filter: the times at which its result for a row changes only because time has passed.
  *
- * The clock may stand on one side of a comparison, in an expression that only rises or only falls with it. Then the
- * order of the two sides changes at most twice, from less over equal to greater, and bisection finds the microsecond.
- * The rest of the filter does not change between two such turns. */
+ * The clock may appear on one side of a comparison, in an expression that is monotonic in time. The ordering of the two
+ * sides then changes at most twice, for example from less to equal to greater, and a binary search finds the exact
+ * microsecond. The rest of the filter is constant between two transitions. */
 #include "sql/exec/reads.h"
 #include "sql/expr/node.h"
 #include "sql/standing.h"
 
-#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000: later turns are none */
-#define CLOCKS_MAX 8                  /* in one filter: a row goes through all of its turns in one step of a writer */
-enum { ORDER_NULL = 2, ORDER_FAILS }; /* beside -1, 0 and 1 */
+#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000; later transitions are ignored */
+/* Limit on clock references in one filter, because the writer thread processes all transitions of a row in one step. */
+#define CLOCKS_MAX 8
+enum { ORDER_NULL = 2, ORDER_FAILS }; /* results of order_at in addition to -1, 0 and 1 */
 
 bool kl_standing_is_timed(const struct kl_plan *p) {
     return p->select->filter != NULL && kl_sql__reads_clock(p->select->filter);
 }
 
-/* False: it is another one for each row or moment. */
+/* Evaluates an expression that is constant. Returns false if it depends on the row or the clock, fails, or is NULL. */
 static bool read_constant(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret) {
     return !(e->flags & KL_EXPR_ROW) && !kl_sql__reads_clock(e) && kl_expr_eval(e, ev, ret, NULL) == KL_OK &&
            !ret->null;
@@ -36,7 +37,8 @@ static bool is_monotone_call(const struct kl_expr *e, struct kl_eval *ev) {
            (!extracts || kl_slice_ieq_str(kl_val_slice(&field), "epoch"));
 }
 
-/* Months are not: a month before 30 March, 23:00, is later than a month before 31 March, 01:00. */
+/* Returns true if a binary operation is monotonic in time. Shifting the clock by months is not: one month before March
+ * 30 at 23:00 is later than one month before March 31 at 01:00. */
 static bool is_monotone_operator(const struct kl_expr *e, struct kl_eval *ev) {
     bool is_right = kl_sql__reads_clock(e->args[1]);
     const struct kl_expr *moving = e->args[is_right], *fixed = e->args[!is_right];
@@ -51,7 +53,7 @@ static bool is_monotone_operator(const struct kl_expr *e, struct kl_eval *ev) {
     return e->type.id != KL_T_TIME && (!shifts_point || (read_constant(fixed, ev, &shift) && shift.iv.months == 0));
 }
 
-/* Of an expression that reads the clock. */
+/* Returns true if an expression that reads the clock is known to be monotonic in time. */
 static bool is_monotone(const struct kl_expr *e, struct kl_eval *ev) {
     if (e->kind == KL_EXPR_KIND_CAST) {
         uint8_t from = e->args[0]->type.id, to = e->type.id;
@@ -63,7 +65,8 @@ static bool is_monotone(const struct kl_expr *e, struct kl_eval *ev) {
                                         : e->kind == KL_EXPR_KIND_OP && e->n_args == 2 && is_monotone_operator(e, ev);
 }
 
-/* Whether e compares args[0] with the other arguments, and the clock moves at most one side of each pair. */
+/* Returns true if `e` compares args[0] with its other arguments, and in each pair at most one side reads the clock and
+ * that side is monotonic. */
 static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
     bool is = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_BETWEEN;
     for (uint32_t i = 0; is && i < e->n_args; i++) {
@@ -73,6 +76,7 @@ static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
     return is;
 }
 
+/* Checks that every clock reference in the expression is inside a comparison whose transitions can be computed. */
 static enum kl_rc check_comparisons(const struct kl_expr *e, struct kl_eval *ev, struct kl_err *err) {
     if (!kl_sql__reads_clock(e) || is_timed_comparison(e, ev)) {
         return KL_OK;
@@ -104,13 +108,13 @@ enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *
                : kl_fail(err, KL_E_UNSUPPORTED, "a standing query reads the clock at most %d times", CLOCKS_MAX);
 }
 
-/* ---- turns ---- */
+/* ---- transitions ---- */
 
 struct comparison {
     const struct kl_expr *moving;
     kl_expr_cmp_fn *cmp;
-    bool is_left;               /* the moving side */
-    struct kl_val fixed, moved; /* the latter as it was evaluated last */
+    bool is_left;               /* true if the side that reads the clock is the left operand */
+    struct kl_val fixed, moved; /* value of the constant side, and latest value of the side that reads the clock */
     struct kl_eval ev;
 };
 
@@ -128,11 +132,13 @@ static int order_at(struct comparison *c, int64_t us) {
 
 static bool is_moment(const struct kl_val *v) { return v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME; }
 
-/* Lowers *turn_us to the turn of this comparison, if that is earlier. */
+/* Lowers *transition_us to the next transition of this comparison, if that is earlier. */
 static void find_turn(struct comparison *c, int64_t *turn_us) {
     int64_t same = c->ev.now_us, other = *turn_us, guess = 0;
     int order = order_at(c, same);
-    if (order < ORDER_NULL && is_moment(&c->moved) && is_moment(&c->fixed)) { /* mostly it moves as the clock does */
+    if (order < ORDER_NULL && is_moment(&c->moved) && is_moment(&c->fixed)) {
+        /* Guess the transition first, assuming that the value advances at the same rate as the clock, as it usually
+         * does. */
         guess = same + (KL_MAX(KL_MIN(c->fixed.i, 2 * END_US), -END_US) - c->moved.i);
     }
     if (other <= same || order_at(c, other) == order) {
@@ -145,6 +151,7 @@ static void find_turn(struct comparison *c, int64_t *turn_us) {
     *turn_us = other;
 }
 
+/* Lowers *transition_us to the earliest transition of any comparison in the expression. */
 static void find_turns(const struct kl_expr *e, struct kl_eval *ev, int64_t *turn_us) {
     if (!kl_sql__reads_clock(e)) {
         return;
@@ -168,7 +175,7 @@ static void find_turns(const struct kl_expr *e, struct kl_eval *ev, int64_t *tur
 enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
     int64_t turn_us = END_US;
     find_turns(p->select->filter, ev, &turn_us);
-    KL_TRY(kl_eval_charge(ev, 0, err)); /* a search that ran out of steps has found nothing true */
+    KL_TRY(kl_eval_charge(ev, 0, err)); /* if the budget ran out during the search, its result is unreliable */
     *ret = turn_us < END_US ? turn_us : 0;
     return KL_OK;
 }

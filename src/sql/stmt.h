@@ -1,26 +1,32 @@
-/* Shared by the files beside sql.h. */
+/* Internal declarations shared by the source files directly in src/sql. */
 #ifndef KL_SQL_STMT_H
 #define KL_SQL_STMT_H
 
 #include "sql/plan/shape.h"
 #include "sql/sql.h"
 
-/* By shape, else as written, and from the cache where it is: for what PostgreSQL's parser reads. */
+/* Binds a statement in PostgreSQL's grammar, using the plan cache. Tries the fingerprint first, and falls back to the
+ * original text. The caller releases *ret with kl_bound_release. */
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* EXPLAIN [ANALYZE] [VERBOSE] statement, EXPLAIN (option, ...) statement. ret_inner borrows from stmt. */
+/* Parses the options of EXPLAIN [ANALYZE] [VERBOSE] statement or EXPLAIN (option, ...) statement. Sets *ret_inner to
+ * the explained statement, which borrows from `stmt`. */
 enum kl_rc kl_sql__explain_options(
     struct kl_slice stmt, enum kl_explain *ret, struct kl_slice *ret_inner, struct kl_err *err);
-/* Takes AS OF .. off the end of a statement. *ret_us: its moment; 0: it has none. */
+/* Removes a trailing AS OF clause from *stmt. Sets *ret_us to its timestamp in microseconds, or to 0 if there is no
+ * such clause. */
 enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
     struct kl_arena *arena, int64_t *ret_us, struct kl_err *err);
-/* For a statement that has failed with rc: says where AS OF may stand, if it has one. */
+/* Improves the error of a statement that has failed with `rc`. If the statement contains AS OF, returns
+ * KL_E_INVALID_SQL with a message that explains where the clause is allowed. Otherwise returns `rc`. */
 enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err);
-/* Notes in the plan of a live query where its text has values, so that each subscription can be shown its own. */
+/* Stores the text of a live query in its plan with a placeholder for each literal of the fingerprint, so that each
+ * subscription that shares the plan can be displayed with its own values. */
 enum kl_rc kl_sql__live_text_keep(
     struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err);
-/* For the session of an agent, after the statement was bound into b with the code `bound`: refuses what the token does
- * not allow, and binds what only its scopes do. The caller releases b->plan on an error. */
+/* Applies the scopes of an agent's token after a statement was bound into `b` with the result `bound`. Rejects
+ * statements that the token does not allow, and binds denied statements again if a scope allows them. On error, the
+ * caller releases b->plan. */
 enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     enum kl_rc bound, struct kl_bound *b, struct kl_err *err);
 

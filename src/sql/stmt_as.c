@@ -1,4 +1,4 @@
-/* EXECUTE AS USER 'name' (statement): the wrapper alone, without looking into what it wraps. */
+/* Parses the wrapper EXECUTE AS USER 'name' (statement), without parsing the wrapped statement. */
 #include "sql/command/parse.h"
 #include "sql/sql.h"
 
@@ -18,10 +18,11 @@ static enum kl_rc take_user(struct kl_parser *p, struct kl_slice *ret) {
     return kl_slice_trim(*ret).len > 0 ? KL_OK : fail(p, at, "username cannot be empty");
 }
 
-/* Behind the opening bracket, and then behind the closing one. ret: from the first wrapped token to the last. */
+/* Consumes the wrapped statement and its closing parenthesis; the opening one has already been consumed. Sets *ret to
+ * the text from the first to the last token of the statement. */
 static enum kl_rc take_wrapped(struct kl_parser *p, struct kl_slice *ret) {
     const char *first = NULL, *last = NULL;
-    bool ended = false; /* a `;` was met */
+    bool ended = false; /* true after a semicolon */
     for (size_t depth = 1;; kl_sql__advance(p)) {
         if (p->tok.kind == KL_TOK_END || p->tok.kind == KL_TOK_BAD) {
             return kl_fail(p->err, KL_E_INVALID_INPUT, "EXECUTE AS USER missing closing ')'");

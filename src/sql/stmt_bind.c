@@ -1,17 +1,16 @@
-/* kl_sql_bind: from a statement's text to a plan and its values. See sql.h.
+/* Implements kl_sql_bind, which turns the text of a statement into a plan and its values. See sql.h.
  *
- * Statements of PostgreSQL's grammar go by shape: scan, look the shape up in the thread's cache,
- * and only on a miss parse and bind. When the shape cannot be planned, or a value does not fit it,
- * the statement is planned again as it was written: that plan counts if it succeeds, its error if
- * not, so that messages and positions are about what the caller wrote. A shape that failed where
- * the plain text succeeded is remembered as of no use, and the plain plan is kept under the text
- * itself. */
+ * A statement in PostgreSQL's grammar is scanned to compute its fingerprint, and is parsed and bound only if the
+ * fingerprint is not in the thread's plan cache. If the fingerprint cannot be planned, or a value does not fit its
+ * plan, the statement is planned again from its original text (a "plain" plan). The result of that attempt is final, so
+ * error messages and positions refer to what the caller wrote. If the fingerprint could not be planned but the original
+ * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
 #include "sql/stmt.h"
 #include "sql/bind/search_path.h"
 #include "sql/plan/plan_cache.h"
 
 #define MAX_PLAIN_KEY 4096
-#define BYTE_STEPS 20 /* for scanning the text, which a cached plan does not avoid */
+#define BYTE_STEPS 20 /* steps charged per byte for scanning the text, which is needed even for a cached plan */
 
 struct binding {
     const struct kl_sql_ctx *ctx;
@@ -23,10 +22,11 @@ struct binding {
     struct kl_err *err;
 };
 
-/* ---- which kind of statement ---- */
+/* ---- statement classification ---- */
 enum form { FORM_SHAPE, FORM_PLAIN, FORM_WRAPPED, FORM_LIVE, FORM_EXPLAIN, FORM_COMMAND };
 
-/* UPDATE system.users SET storage_..: behind its first word. Other clients send it in place of ALTER USER. */
+/* Returns true if the tokens after UPDATE are "system.users SET storage_mode" or "system.users SET storage_id". Some
+ * clients send this statement instead of ALTER USER. */
 static bool moves_user(struct kl_lexer *s) {
     static const char *const words[] = {"system", ".", "users", "set"};
     struct kl_tok t;
@@ -40,6 +40,8 @@ static bool moves_user(struct kl_lexer *s) {
     return kl_slice_ieq_str(t.text, "storage_mode") || kl_slice_ieq_str(t.text, "storage_id");
 }
 
+/* Classifies a statement by its first keyword, skipping opening parentheses. Any other statement is treated as a
+ * KalamDB command. */
 static enum form form_of(struct kl_slice stmt) {
     static const struct {
         const char *word;
@@ -67,11 +69,12 @@ bool kl_sql_is_command(struct kl_slice stmt) {
     return form == FORM_COMMAND || form == FORM_LIVE || form == FORM_WRAPPED;
 }
 
-/* On PostgreSQL's door `*` has the declared columns alone, and integer literals are INT. */
+/* Returns true for a statement from a PostgreSQL protocol connection, other than a live query. In such a statement, `*`
+ * expands to the declared columns only, and integer literals have the type INT. */
 static bool is_as_postgres(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
 
-/* Gives the values of `rows` rows their derived ones. vals has room for `spare` more behind n_vals.
- */
+/* Computes the derived values for each of `rows` rows, and stores the plan and its values in b->ret. `vals` has space
+ * for `spare` more values after the first n_vals. */
 static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
@@ -113,7 +116,7 @@ static const struct kl_cached *find_cached(const struct kl_sql_ctx *ctx, struct 
     return kl_sql__cache_get(ctx->cache, kl_cat_version(ctx->cat), key);
 }
 
-/* ---- as written ---- */
+/* ---- binding from the original text ---- */
 static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl_slice *ret) {
     if (b->stmt.len + b->n_params * 5 > MAX_PLAIN_KEY) {
         *ret = KL_SLICE_NONE;
@@ -125,7 +128,7 @@ static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl
     }
     memcpy(out, prefix.ptr, prefix.len);
     out += prefix.len;
-    *out++ = '\x03'; /* no shape starts with it */
+    *out++ = '\x03'; /* distinguishes this key from fingerprints, which never start with this byte */
     for (size_t i = 0; i < b->n_params; i++) {
         struct kl_type t = kl_sql__param_type(&b->params[i]);
         *out++ = (char)t.id;
@@ -139,6 +142,7 @@ static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl
     return KL_OK;
 }
 
+/* Parses and plans the statement with its literals in place. Error positions are mapped back to the original text. */
 static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     struct kl_query_input in = {.plain = true, .n_types = (unsigned)b->n_params};
     struct kl_type *types = KL_ARENA_ARRAY(b->arena, struct kl_type, 2 * b->n_params + 1);
@@ -161,7 +165,8 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     return rc;
 }
 
-/* Subscriptions are shown with their text, and bound again when a table changes. */
+/* Stores the text of a live query in its plan, because subscriptions are displayed with their text and are bound again
+ * when a table changes. Releases the plan on failure. */
 static enum kl_rc keep_text(struct binding *b, struct kl_plan *plan, const struct kl_shape *shape) {
     enum kl_rc rc = b->ctx->live ? kl_sql__live_text_keep(plan, b->stmt, shape, b->err) : KL_OK;
     if (rc != KL_OK) {
@@ -170,6 +175,8 @@ static enum kl_rc keep_text(struct binding *b, struct kl_plan *plan, const struc
     return rc;
 }
 
+/* Binds the statement with its literals in place. The plan is cached under the text and the parameter types, unless
+ * these exceed MAX_PLAIN_KEY. */
 static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
@@ -207,7 +214,7 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     return rc;
 }
 
-/* ---- by shape ---- */
+/* ---- binding by fingerprint ---- */
 static enum kl_rc new_shape_plan(struct binding *b, const struct kl_shape *shape, struct kl_plan **ret) {
     struct kl_query_input in = {.n_types = shape->n_values};
     char *text;
@@ -219,7 +226,8 @@ static enum kl_rc new_shape_plan(struct binding *b, const struct kl_shape *shape
     return kl_sql__bind_query(b->ctx, &in, ret, b->err);
 }
 
-/* KL_E_DECLINED: plan it as it was written. */
+/* Binds the statement with the cached or a new plan for its fingerprint. Returns KL_E_DECLINED if the statement must be
+ * planned from its original text. Sets *ret_new if a new fingerprint could not be planned. */
 static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
@@ -249,6 +257,8 @@ static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bo
     return KL_OK;
 }
 
+/* Binds the statement by its fingerprint, and falls back to the original text. If only the fallback can be planned,
+ * marks the fingerprint as unusable in the cache. */
 static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
     struct kl_shape_input in = {.stmt = b->stmt,
         .prefix = prefix,
@@ -266,7 +276,8 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
             return rc;
         }
         kl_err_clear(b->err);
-        KL_TRY(kl_sql__work(0, b->err)); /* an exhausted budget is not the fault of the shape */
+        /* if the budget is exhausted, fail without marking the fingerprint as unusable */
+        KL_TRY(kl_sql__work(0, b->err));
     }
     enum kl_rc rc = bind_plain(b, prefix);
     if (rc == KL_OK && new_shape && b->ctx->cache) {
@@ -278,7 +289,8 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
 #define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
 #define PREFIX_BYTES (160 + PATH_BYTES)
 
-/* What a plan depends on besides the shape and the catalog version. */
+/* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
+ * fingerprint and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
@@ -312,7 +324,8 @@ enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt,
     return bind_by_shape(&b, key_prefix(ctx, buf, sizeof(buf)));
 }
 
-/* The clause is no part of a plan, which all moments share. */
+/* Removes an AS OF clause and binds the rest of the statement with `bind`. The timestamp is stored in the bound
+ * statement rather than the plan, so all timestamps share one plan. */
 static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct binding *b, struct kl_slice prefix)) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding cut = *b;
@@ -337,6 +350,7 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
                : KL_OK;
 }
 
+/* Binds the statement inside EXECUTE AS USER and records the target user. Rejects transaction control statements. */
 static enum kl_rc bind_wrapped(struct binding *b) {
     struct kl_slice user, inner;
     KL_TRY(kl_sql_execute_as(b->stmt, (struct kl_params){b->params, b->n_params}, b->arena, &user, &inner, b->err));
@@ -359,7 +373,8 @@ static enum kl_rc bind_wrapped(struct binding *b) {
     return KL_OK;
 }
 
-/* Acting for someone else is for rows that have an owner, or policies. */
+/* Rejects a write to a SHARED table on behalf of another user, unless the table has row-level security. Impersonation
+ * is meaningful only for rows that have an owner or are subject to policies. */
 static enum kl_rc check_as(struct binding *b) {
     const struct kl_plan *p = b->ret->plan;
     const struct kl_session *s = b->ctx->session;
@@ -375,8 +390,9 @@ static enum kl_rc check_as(struct binding *b) {
     return KL_E_EXEC;
 }
 
-/* Planned as written, so that conditions are shown with the values that they have. The role that counts is that of
- * the actor: inside EXECUTE AS USER an administrator sees the user's plan. */
+/* Binds EXPLAIN. The inner statement is planned from its original text, so that conditions are shown with their actual
+ * values. The permission check also considers the actor's role, so an administrator can see a user's plan inside
+ * EXECUTE AS USER. */
 static enum kl_rc bind_explain(struct binding *b) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding inner = *b;
@@ -405,6 +421,7 @@ static enum kl_rc bind_explain(struct binding *b) {
                                            : "EXPLAIN (POLICIES) of a statement that changes rows");
 }
 
+/* Classifies the statement and calls the binder for its form. */
 static enum kl_rc bind_any(struct binding *b) {
     switch (form_of(b->stmt)) {
     case FORM_SHAPE:
@@ -435,7 +452,7 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
     if (stmt.len == 0) {
         return kl_fail(err, KL_E_EMPTY_SQL, "No SQL statements provided");
     }
-    KL_TRY(kl_sql__check_text(stmt, err)); /* not every text came through kl_sql_split */
+    KL_TRY(kl_sql__check_text(stmt, err)); /* some callers do not pass the text through kl_sql_split */
     struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
     enum kl_rc rc = kl_sql__work(stmt.len * BYTE_STEPS, err);
     if (rc == KL_OK) {
