@@ -1,21 +1,23 @@
-/* Choosing how a statement reaches the rows of one table: by primary key, by ranges of the key or of indexes, by a
- * range of _seq, or by scanning the partition (docs/adr/067).
+/* Chooses the access path for one table of a statement: a primary key lookup, ranges of the primary key or of indexes,
+ * a range of _seq, or a scan of the partition (docs/adr/067).
  *
- * Each key and index is tried on the conditions, alone and with each OR, and gets a score for how much it narrows:
+ * Each key and index is matched against the conditions, both alone and combined with each OR, and gets a score for its
+ * selectivity. From best to worst:
  *
- *     the whole primary key = values          one look-up
- *     a unique index, all its columns = values
- *     the longest prefix of an index = values, then IN, then a range of the next column
- *     words that a text index knows (access_search.c)
- *     an IN list or a range of a first column, of the key, of _seq
- *     the partition
+ *     equalities on the whole primary key (a single lookup)
+ *     equalities on all columns of a unique index
+ *     equalities on the longest prefix of an index, then IN, then a range of the next column
+ *     words in a text index (access_search.c)
+ *     an IN list or a range on the first column of an index or of the key, or a range of _seq
+ *     a scan of the partition
  *
- * Scores know nothing of the rows, so they do not have the last word. The path is the best candidate or, under a LIMIT,
- * the best that gives the order; those that use other conditions go along, and the engine counts when it runs. A skip
- * scan (plan/skip.h) goes along too, for a condition that only a second column can use.
+ * Scores are not based on statistics, so the choice is not final. The main path is the best candidate or, with a LIMIT,
+ * the best one that provides the order. Candidates that use other conditions are attached as alternatives, and the
+ * engine chooses among them at run time by counting entries. A skip scan (plan/skip.h) is also attached for a condition
+ * that applies only to the second column of a key or index.
  *
- * The conditions of a guard count as the filter's do. The filter stays whole and is evaluated on what comes out, so a
- * path may let in too much but must never leave anything out. */
+ * The conditions of a policy filter are used like those of the statement's filter. The complete filter is still
+ * evaluated on every row, so a path may return extra rows but must never omit a matching one. */
 #include "sql/bind/access.h"
 #include "sql/exec/agg.h"
 #include "sql/expr/slots.h"
@@ -29,28 +31,29 @@ enum {
     SCORE_POINT = 1000,
     SCORE_UNIQUE = KL_SCORE_UNIQUE,
     SCORE_PREFIX = KL_SCORE_EQUAL,
-    SCORE_FIRST = KL_SCORE_RANGE, /* anything else of a first column */
-    SCORE_EQ = 40,                /* each */
+    SCORE_FIRST = KL_SCORE_RANGE, /* base score for any other condition on a first column */
+    SCORE_EQ = 40,                /* added for each equality */
     SCORE_IN = 30,
-    SCORE_RANGE = 20, /* closed on both sides */
+    SCORE_RANGE = 20, /* added for a range with both bounds */
     SCORE_SET = 18,
     SCORE_HALF = 10,
-    SCORE_WEAK = 3, /* each */
-    SCORE_SEQ = 5,  /* needs no second read */
+    SCORE_WEAK = 3, /* added for each weak condition, instead of its usual score */
+    SCORE_SEQ = 5,  /* bonus for a _seq range, which needs no second read to fetch the row */
     SCORE_KEY = 1,
     SCORE_ORDERED = 4,
 };
 
 /* ---- ranges of one key or index ---- */
 
-/* What the top conditions and one arm say about its columns. The path's lists point into the box. */
+/* The restrictions that the top-level conditions and one OR arm place on the columns of a key or index. The arrays of
+ * `path` point into this struct. */
 struct box {
     struct kl_access_path path;
     const struct kl_expr *eq[KL_INDEX_COLS_MAX];
     struct kl_access_bound bounds[MAX_BOUNDS];
-    const struct kl_conds *conds[2]; /* the arm, the top */
-    uint64_t used[2];                /* of each, by bit */
-    size_t n_fixed;                  /* leading columns with one value in each range */
+    const struct kl_conds *conds[2]; /* the conditions of the arm, then the top-level conditions */
+    uint64_t used[2];                /* for each entry of conds, a bit mask of the conditions that the path uses */
+    size_t n_fixed;                  /* number of leading columns that have a single value in each range */
     int points;
     bool has_equality, is_strong;
 };
@@ -72,6 +75,7 @@ static const struct kl_cond *take_cond(struct box *b, int col, unsigned op, int 
     return NULL;
 }
 
+/* Adds the comparisons, NOT NULL tests and LIKE patterns on a column as bounds of the range, and scores them. */
 static void take_bounds(struct box *b, int col) {
     static const unsigned ops[] = {[KL_BOUND_GT] = KL_OP_GT,
         [KL_BOUND_GE] = KL_OP_GE,
@@ -97,7 +101,8 @@ static void take_bounds(struct box *b, int col) {
     b->points += below && above ? SCORE_RANGE : below || above ? SCORE_HALF : 0;
 }
 
-/* The top's first: a column that the order takes for constant is so in every range. */
+/* Finds an equality on a column, or an IS NULL test if `key` is an index, and marks it as used. Top-level conditions
+ * take precedence, so that a column that the ordering treats as constant has the same value in every range. */
 static const struct kl_cond *take_equality(struct box *b, const struct kl_key_cols *key, int col, int points) {
     for (size_t side = 2; side-- > 0;) {
         const struct kl_cond *x = kl_conds__find(b->conds[side], col, KL_OP_EQ);
@@ -110,7 +115,8 @@ static const struct kl_cond *take_equality(struct box *b, const struct kl_key_co
     return NULL;
 }
 
-/* False: the column has more than one value in a range, so that those after it narrow nothing. */
+/* Extends the path with the conditions on the next column of the key. Returns false if the column can have more than
+ * one value in a range, in which case later columns cannot narrow the range. */
 static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
     struct kl_access_path *p = &b->path;
     bool listed = p->n_in > 0 || p->in_set;
@@ -134,7 +140,8 @@ static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
     return x != NULL;
 }
 
-/* arm: NULL for none. any: what stands for the values of the first column, in a skip scan; else NULL. */
+/* Initializes the box and extends its path column by column for as long as conditions apply. `arm` is NULL if there is
+ * no OR. In a skip scan, `any` is the placeholder for the values of the first column; otherwise it is NULL. */
 static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm,
     const struct kl_expr *any, struct box *b) {
     static struct kl_cond nothing;
@@ -147,6 +154,7 @@ static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *k
     }
 }
 
+/* Builds and scores the path over one key or index for the top-level conditions and one arm, which may be NULL. */
 static void fill_box(
     const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm, struct box *b) {
     struct kl_access_path *p = &b->path;
@@ -158,10 +166,12 @@ static void fill_box(
     }
     const struct kl_cond *when = arm ? kl_conds__find(arm, KL_COL_NONE, KL_COND_WHEN) : NULL;
     p->when = when ? when->values[0] : NULL;
-    p->score = arm && b->used[0] == 0 ? 0 : p->score; /* the arm adds nothing */
+    /* an arm whose conditions are all unused does not narrow the path */
+    p->score = arm && b->used[0] == 0 ? 0 : p->score;
     b->used[0] |= when ? (uint64_t)1 << (when - arm->list) : 0;
 }
 
+/* Copies the path of a box to *to, and its arrays to the plan's arena. */
 static enum kl_rc keep_box(const struct kl_chooser *c, const struct box *b, struct kl_access_path *to) {
     const struct kl_access_path *p = &b->path;
     size_t n_eq = p->n_eq + p->n_eq_after;
@@ -177,13 +187,13 @@ static enum kl_rc keep_box(const struct kl_chooser *c, const struct box *b, stru
 /* ---- candidates ---- */
 
 struct candidate {
-    const struct kl_key_cols *key; /* NULL: each arm has the one that suits it */
-    const struct kl_arms *arms;    /* NULL: the top conditions alone */
-    uint64_t used;                 /* those of them that all its ranges use */
+    const struct kl_key_cols *key; /* the key or index to read, or NULL if each arm uses its own best one */
+    const struct kl_arms *arms;    /* the OR to expand into ranges, or NULL to use only the top-level conditions */
+    uint64_t used;                 /* bit mask of the top-level conditions that all ranges of the candidate use */
     size_t n_fixed;
     int score;
     bool exact, is_weak;
-    struct kl_access_path order; /* the fields about order */
+    struct kl_access_path order; /* holds only the ordering fields of the path */
 };
 
 struct candidates {
@@ -201,7 +211,7 @@ static bool uses_all(const struct kl_conds *conds, uint64_t used) {
     return all;
 }
 
-/* The box of arm i. */
+/* Builds the box for arm i of a candidate. If the candidate has no fixed key, the best key for that arm is used. */
 static void fill_arm(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *x, size_t i, struct box *b) {
     const struct kl_conds *arm = x->arms ? &x->arms->list[i] : NULL;
@@ -215,8 +225,9 @@ static void fill_arm(
     fill_box(c, best, arm, b);
 }
 
-/* An OR narrows as much as its widest arm, and a little less than the same without OR. An arm that narrows nothing
- * spoils it, unless it counts only under a condition: `$1 IS NULL OR kind = $1`. */
+/* Scores a combination of a key and an OR, and adds it to the candidates. An OR gets the score of its least selective
+ * arm, and slightly less than the same conditions without OR. An arm that narrows nothing disqualifies the candidate,
+ * unless the arm depends on a row-independent condition, as in `$1 IS NULL OR kind = $1`. */
 static void add_candidate(
     const struct kl_chooser *c, struct candidates *all, const struct kl_key_cols *key, const struct kl_arms *arms) {
     struct candidate x = {.key = key, .arms = arms, .used = UINT64_MAX, .n_fixed = SIZE_MAX, .score = SCORE_POINT};
@@ -249,6 +260,7 @@ static void add_candidate(
     all->list[all->n++] = x;
 }
 
+/* Lists the primary key and the ready B-tree indexes, and creates a candidate for each, both alone and with each OR. */
 static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) {
     const struct kl_table *t = c->in->table;
     all->keys = KL_ARENA_ARRAY(&c->arena, struct kl_key_cols, t->n_indexes + 1);
@@ -275,7 +287,7 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     return KL_OK;
 }
 
-/* Its ranges, without an order. */
+/* Builds the ranges of a candidate in the plan's arena. The ordering fields of *ret are not set. */
 static enum kl_rc keep_candidate(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *x, struct kl_access_path *ret) {
     struct box b;
@@ -301,7 +313,7 @@ static enum kl_rc keep_candidate(
 
 static bool has_order(const struct kl_access_path *p) { return p->ordered || p->n_ordered > 0; }
 
-/* Whether x uses a condition that y does not. */
+/* Returns true if candidate x uses a condition that candidate y does not. */
 static bool adds_to(const struct kl_chooser *c, const struct candidate *x, const struct candidate *y) {
     return (x->used & ~y->used) != 0 || (x->arms && x->arms != y->arms && y->arms != c->all_ors);
 }
@@ -313,7 +325,8 @@ static int rank_of(const struct kl_chooser *c, const struct candidate *x) {
     return x->score + order + (x->exact && x->score > 0 ? SCORE_KEY : 0);
 }
 
-/* The best that narrows or, by_order, the best that gives an order; NULL. */
+/* Returns the highest-ranked candidate that narrows the scan or, with by_order, that provides an order. Returns NULL if
+ * there is none. */
 static const struct candidate *find_best(const struct kl_chooser *c, const struct candidates *all, bool by_order) {
     const struct candidate *best = NULL;
     for (size_t i = 0; i < all->n; i++) {
@@ -325,6 +338,8 @@ static const struct candidate *find_best(const struct kl_chooser *c, const struc
     return best;
 }
 
+/* Attaches up to MAX_OTHERS alternative paths to *p. Each uses a condition that the paths before it do not, or is an OR
+ * with a higher score. An exact or unique path gets no alternatives. */
 static enum kl_rc keep_others(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *taken, struct kl_access_path *p) {
     const struct candidate *kept[MAX_OTHERS + 1] = {taken};
@@ -351,7 +366,8 @@ static enum kl_rc keep_others(
     return KL_OK;
 }
 
-/* Adds the skip scan that narrows most, by conditions that no candidate uses. Rows of an equality are few enough. */
+/* Attaches the most selective skip scan that uses a condition that no candidate uses. A path with an equality needs
+ * none, because it already reads few rows. */
 static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
     static const struct kl_expr any = {.kind = KL_EXPR_KIND_CONST};
     const struct kl_key_cols *best = NULL;
@@ -382,14 +398,15 @@ static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candid
     return keep_box(c, &b, &others[p->n_others++]);
 }
 
-/* ---- the sieve ---- */
+/* ---- the residual filter ---- */
 
 struct tests {
-    struct kl_expr **list; /* NULL: they are only counted */
+    struct kl_expr **list; /* the collected conditions, or NULL if they are only being counted */
     size_t n;
 };
 
-/* Returns whether it took all of e. */
+/* Collects the AND operands of e that are not volatile, have no subquery, and read only this table's slots. Returns
+ * true if all operands qualify. */
 static bool add_tests(const struct kl_access_input *in, const struct kl_expr *e, struct tests *to) {
     bool all = true;
     if (e != NULL && e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {
@@ -407,6 +424,7 @@ static bool add_tests(const struct kl_access_input *in, const struct kl_expr *e,
     return all;
 }
 
+/* Builds the path's residual filter from the parts of the filter that can be evaluated during the scan. */
 static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     struct kl_expr_builder b = {.arena = in->arena};
@@ -438,7 +456,7 @@ static const struct kl_expr *find_value(const struct kl_chooser *c, int col, uns
     return found ? *found->values : NULL;
 }
 
-/* Whether e looks at no column but those of the primary key. */
+/* Returns true if e reads only columns of the primary key. */
 static bool sees_key_alone(const struct kl_chooser *c, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_SLOT) {
         int col = kl_chooser__column(c, e);
@@ -452,13 +470,14 @@ static bool sees_key_alone(const struct kl_chooser *c, const struct kl_expr *e) 
     return true;
 }
 
-/* Leaves *p alone unless the whole key has values. */
+/* Sets *p to a point lookup if every primary key column has an equality. Otherwise *p is unchanged. */
 static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_table *t = c->in->table;
     const struct kl_expr *found[KL_PK_COLS_MAX];
     for (size_t i = 0; i < t->n_pk; i++) {
         found[i] = find_value(c, t->pk[i], KL_OP_EQ);
-        if (!found[i] || found[i]->flags & KL_EXPR_SUBQUERY) { /* transactions work keys out by themselves */
+        if (!found[i] || found[i]->flags & KL_EXPR_SUBQUERY) {
+            /* a key must not need a subquery, because transactions evaluate keys on their own */
             return KL_OK;
         }
     }
@@ -471,6 +490,7 @@ static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p
     return KL_OK;
 }
 
+/* Returns a scored path that scans the partition in _seq order, restricted by any conditions on _seq. */
 static struct kl_access_path by_seq(const struct kl_chooser *c) {
     struct kl_access_path p = {0};
     const struct kl_expr *at = find_value(c, KL_COL_SEQ, KL_OP_EQ);
@@ -493,7 +513,7 @@ static bool only_counts(const struct kl_access_input *in) {
     return does || in->counts;
 }
 
-/* NULL: the rows by _seq are better. */
+/* Returns the candidate to use, or NULL if the scan in _seq order, passed as `rows`, is better. */
 static const struct candidate *take_candidate(
     const struct kl_chooser *c, const struct candidates *all, const struct kl_access_path *rows) {
     const struct kl_access_input *in = c->in;
@@ -506,11 +526,13 @@ static const struct candidate *take_candidate(
         return ordered;
     }
     if (!best && !in->filter && !in->guard && all->n > 0 && only_counts(in)) {
-        return &all->list[0]; /* entries are shorter than rows, and none is looked up */
+        return &all->list[0]; /* key entries are smaller than rows, and counting them needs no row lookups */
     }
     return best;
 }
 
+/* Chooses among a point lookup, a scan by _seq and the index candidates, and attaches the residual filter and the
+ * alternative paths. */
 static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_table *t = c->in->table;
     struct candidates all = {0};
@@ -541,7 +563,8 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     return keep_skip_scan(c, &all, p);
 }
 
-/* MIN(x) needs no row but the first of ORDER BY x NULLS LAST. Leaves *p alone unless that goes for every aggregate. */
+/* Replaces *p with one single-row path per aggregate, if all aggregates are MIN or MAX and have an ordered path. For
+ * example, MIN(x) needs only the first row of ORDER BY x NULLS LAST. Otherwise *p is unchanged. */
 static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     struct kl_expr_builder b = {.arena = in->arena};
@@ -575,6 +598,8 @@ static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
     return KL_OK;
 }
 
+/* Chooses the path, replaces it with a text search or with MIN/MAX lookups where those are better, and adds the
+ * filter's predicate ranges. */
 static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     const struct kl_access_search *search = NULL;
@@ -598,7 +623,8 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
         end->n_filter_ranges = n_ranges;
     }
     p->newest_likely = !has_order(p) && in->limit && in->n_order > 0 && in->order[0].descending;
-    p->limit = in->n_order > 0 && !has_order(p) ? NULL : p->limit; /* every row is read, and sorted */
+    /* if the path does not provide the order, every row must be read and sorted */
+    p->limit = in->n_order > 0 && !has_order(p) ? NULL : p->limit;
     return KL_OK;
 }
 
@@ -622,7 +648,8 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
         return KL_OK;
     }
     struct kl_access_input asked = *in;
-    if (in->as_of) { /* the path finds the rows that are unchanged, and the others come after them */
+    if (in->as_of) {
+        /* With AS OF, the path finds only the unchanged rows, and earlier versions of changed rows follow them. */
         asked.n_order = asked.n_aggs = 0;
         asked.limit = asked.offset = NULL;
         asked.counts = false;

@@ -1,85 +1,98 @@
-/* Shared by the access*.c files, which choose how a statement reaches the rows of one table.
+/* Declarations shared by the access*.c files, which choose the access path for one table of a statement.
  *
- *   access_conds.c    takes filter and guard apart into conditions on single columns
- *   access_order.c    says how much of ORDER BY a key or index gives
- *   access.c          makes paths of both, and ranks them
- *   access_ranges.c   predicate ranges, for files and subscriptions */
+ *   access_conds.c    splits the filter and the policy filter into conditions on single columns
+ *   access_order.c    determines how much of ORDER BY a key or index provides
+ *   access.c          builds candidate paths from the conditions and the order, and ranks them
+ *   access_ranges.c   derives predicate ranges, which are used to skip files and to match subscriptions */
 #ifndef KL_SQL_BIND_ACCESS_H
 #define KL_SQL_BIND_ACCESS_H
 
 #include "sql/bind/binder.h"
 
-#define KL_CONDS_MAX 64 /* of one conjunction: a bit each in a uint64_t */
+#define KL_CONDS_MAX 64 /* maximum number of conditions in one conjunction; each has one bit in a uint64_t */
 #define KL_ORS_MAX 6
 
-/* Beside KL_OP_EQ .. KL_OP_GE and KL_OP_LIKE, which have one value. */
+/* Condition operators in addition to KL_OP_EQ .. KL_OP_GE and KL_OP_LIKE, which take a single value. */
 enum {
     KL_COND_IN = KL_OP_NONE,
-    KL_COND_IS_NULL = 256, /* values[0]: the test itself */
+    KL_COND_IS_NULL = 256, /* values[0] is the IS NULL test itself */
     KL_COND_NOT_NULL,
-    KL_COND_IN_SET, /* values[0]: the subquery, or `= ANY` of an array */
-    KL_COND_WHEN,   /* no column; values[0]: a condition that needs no row */
+    KL_COND_IN_SET, /* values[0] is the subquery, or the `= ANY` test over an array */
+    KL_COND_WHEN,   /* a condition that does not depend on the row; it has no column and is stored in values[0] */
 };
 
-/* One column, compared with values that are known before the table is read. */
+/* A comparison of one column with values that are known before the table is read. */
 struct kl_cond {
-    int col; /* of the table, or KL_COL_SEQ */
+    int col; /* column index in the table, or KL_COL_SEQ */
     unsigned op;
     const struct kl_expr **values;
     size_t n;
-    bool is_weak;    /* most rows may well meet it */
-    bool only_path;  /* no predicate range is made of it */
-    bool only_range; /* no path is: it follows from an OR that says more */
+    bool is_weak;   /* true if the condition is not selective: most rows may satisfy it */
+    bool only_path; /* true if the condition is used only for access paths, not for predicate ranges */
+    /* true if the condition is used only for predicate ranges, because it is implied by a more precise OR */
+    bool only_range;
 };
-/* AND. */
+/* A conjunction (AND) of conditions. */
 struct kl_conds {
     struct kl_cond *list;
     size_t n;
-    bool whole; /* they say all that their expression says */
+    bool whole; /* true if the conditions are equivalent to the source expression, with nothing omitted */
 };
-/* OR. */
+/* A disjunction (OR) whose arms are conjunctions. */
 struct kl_arms {
     struct kl_conds *list;
     size_t n;
 };
 
-/* A filter, taken apart: rows meet `top`, and an arm of each of `ors`. */
+/* State for choosing an access path. It holds the decomposed filter: a matching row satisfies `top` and at least one
+ * arm of each entry in `ors`. */
 struct kl_chooser {
     const struct kl_access_input *in;
     struct kl_err *err;
-    struct kl_arena arena; /* of conditions; their values are in in->arena */
+    struct kl_arena arena; /* holds the conditions; the values that they refer to are allocated in in->arena */
     struct kl_conds top;
     struct kl_arms ors[KL_ORS_MAX + 1];
     size_t n_ors;
-    const struct kl_arms *all_ors; /* the one among them that says what all say together, or NULL */
-    bool in_guard;                 /* the condition at hand is a guard's: slots are columns */
+    /* the entry of `ors` that combines all ORs of the filter, or NULL if there is no OR */
+    const struct kl_arms *all_ors;
+    bool in_guard; /* true while a policy filter is being decomposed; its slot numbers are column indexes */
 };
 
 /* ---- access_conds.c ---- */
-/* After it, and after a failure too, kl_chooser__deinit. */
+/* Initializes the chooser and decomposes the filter and the policy filters of `in`. The caller must call
+ * kl_chooser__deinit afterwards, even on failure. */
 enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *in, struct kl_err *err);
+/* Frees the chooser's conditions. Paths and ranges built from them stay valid, because they are in in->arena. */
 void kl_chooser__deinit(struct kl_chooser *c);
-int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e);    /* that e is; KL_COL_NONE */
-bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e); /* before the table is read */
-/* `a = $1 AND a = $2`, as it comes of filters that are put together, has no rows unless $1 = $2. Else *ret stays. */
+/* Returns the column that e reads directly or through widening casts, or KL_COL_NONE if e is any other expression. */
+int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e);
+/* Returns true if e is not volatile and can be evaluated before the table is read. */
+bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e);
+/* Looks for two equalities on the same column, such as `a = $1 AND a = $2`, which result from combining filters. Such a
+ * filter matches no rows unless $1 = $2, so *ret is set to that test. *ret is unchanged if there is no such pair. */
 enum kl_rc kl_chooser__agreement(const struct kl_chooser *c, const struct kl_expr **ret);
-/* The first such condition that a path may use; NULL. */
+/* Returns the first condition with the given column and operator that an access path may use, or NULL. */
 const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsigned op);
 
 /* ---- access_order.c ---- */
-/* Columns whose order the entries of a key or index have. */
+/* The columns by which the entries of a primary key or index are sorted. */
 struct kl_key_cols {
     const uint16_t *cols;
     size_t n;
-    uint32_t index_id; /* 0: the primary key */
+    uint32_t index_id; /* ID of the index, or 0 for the primary key */
     bool unique;
 };
-/* Sets the fields of *p that are about order. n_fixed: leading columns that have one value within each range. */
+/* Determines how much of ORDER BY the key or index provides, and sets the ordering fields of *p. n_fixed is the number
+ * of leading columns that have a single value within each range. */
 void kl_chooser__order(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t n_fixed, struct kl_access_path *p);
+/* Returns true if reading rows in _seq order satisfies ORDER BY, and then sets *ret_backward if the order is
+ * descending. */
 bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward);
 
 /* ---- access_ranges.c ---- */
+/* Returns in *ret one predicate range for each column that the top-level conditions restrict. The list is allocated in
+ * c->in->arena. */
 enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n);
 
 #endif

@@ -1,23 +1,25 @@
-/* A filter and a guard, taken apart into conditions on single columns (access.h).
+/* Decomposes a filter and its policy filters into conditions on single columns (access.h).
  *
- * Each part under the top AND is brought into the form "this and this, or that and that". A part with one arm joins the
- * conditions that every row meets, the others are kept as ORs. A comparison of rows is the OR that it stands for, so it
- * finds the same paths as when it is spelled out.
+ * Each operand of the top-level AND is converted to disjunctive normal form. An operand with a single arm is added to
+ * the conditions that every row must satisfy; the others are stored as ORs. A row comparison is expanded into the
+ * equivalent OR, so that it finds the same paths as the spelled-out form.
  *
- * What is not understood is left out, which only lets more rows in. A comparison counts only when the cast of its value
- * to the column's type keeps order and leaves the column's own values alone (comparable). */
+ * Unrecognized expressions are omitted, which can only admit more rows. A comparison is used only if casting its value
+ * to the column's type preserves the order and does not affect the column's own values (see `comparable`). */
 #include "sql/bind/access.h"
 #include "sql/func/in_array.h"
 #include "sql/plan/step.h"
 
 #define MAX_IN 65536
-#define MAX_ARMS 4096  /* of one OR */
-#define MAX_PRODUCT 64 /* arms that come of multiplying ORs out */
+#define MAX_ARMS 4096  /* maximum number of arms in one OR */
+#define MAX_PRODUCT 64 /* maximum number of arms that result from distributing AND over ORs */
 #define ARENA_BYTES ((size_t)64 << 20)
 
 /* ---- columns and values ---- */
 
-/* A number column against a floating-point value is compared as doubles, in which several decimals may be equal. */
+/* Returns true if a column of the first type can be searched with a value of the second. A DECIMAL column cannot be
+ * searched with a floating-point value: they are compared as doubles, and several decimals may equal the same
+ * double. */
 static bool comparable(struct kl_type column, struct kl_type value) {
     if (kl_type_is_number(column.id)) {
         return kl_type_is_number(value.id) && (column.id != KL_T_DECIMAL || !kl_type_is_float(value.id));
@@ -30,7 +32,7 @@ static bool comparable(struct kl_type column, struct kl_type value) {
 
 static int int_width(uint8_t id) { return id == KL_T_SMALLINT ? 2 : id == KL_T_INT ? 4 : id == KL_T_BIGINT ? 8 : 0; }
 
-/* The cast changes no value and cannot fail. */
+/* Returns true if the cast cannot fail and preserves every value. */
 static bool is_widening(struct kl_type from, struct kl_type to) {
     return (int_width(from.id) > 0 && int_width(to.id) >= int_width(from.id)) ||
            (from.id == KL_T_TEXT && to.id == KL_T_TEXT && to.precision == 0);
@@ -73,7 +75,8 @@ static bool is_rounded(const struct kl_chooser *c, int col, const struct kl_expr
     return kl_type_is_integer(col_type(c, col).id) && kl_type_is_float(value->type.id);
 }
 
-/* The column that e is, when it compares with `value` as its index does. */
+/* Returns the column that e reads, provided that `value` is known before the scan and compares with the column in index
+ * order. Otherwise returns KL_COL_NONE. */
 static int column_of(const struct kl_chooser *c, const struct kl_expr *e, const struct kl_expr *value) {
     int col = kl_chooser__is_known(c, value) ? kl_chooser__column(c, e) : KL_COL_NONE;
     bool fits = col != KL_COL_NONE && comparable(col_type(c, col), value->type);
@@ -91,7 +94,8 @@ const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsi
 
 /* ---- single conditions ---- */
 
-/* The list has room for what is added to it, up to KL_CONDS_MAX. */
+/* Appends a condition, or marks the list as incomplete if it already holds KL_CONDS_MAX. Up to that limit, the caller
+ * must have allocated enough space. */
 static void add_cond(struct kl_conds *to, struct kl_cond cond) {
     if (to->n < KL_CONDS_MAX) {
         to->list[to->n++] = cond;
@@ -104,7 +108,8 @@ static struct kl_cond cond_of(int col, unsigned op, struct kl_expr *const *value
     return (struct kl_cond){.col = col, .op = op, .values = (const struct kl_expr **)value, .n = 1};
 }
 
-/* For a value that is no argument of any node. */
+/* Appends a condition with the single value e, and allocates its value array. This is needed if e is not already in the
+ * argument array of some node. */
 static enum kl_rc add_kept(struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
     cond.values = KL_ARENA_NEW(c->in->arena, const struct kl_expr *);
     KL_TRY(cond.values ? KL_OK : kl_sql__no_room(c->err));
@@ -129,7 +134,8 @@ static unsigned mirrored(unsigned op) {
     }
 }
 
-/* Adds up to two. Several large BIGINTs equal the same double: such an equality is two bounds. */
+/* Adds up to two conditions for `l op r`. An equality between a BIGINT column and a floating-point value becomes two
+ * bounds, because several large integers equal the same double. */
 static void add_comparison(
     const struct kl_chooser *c, struct kl_conds *to, struct kl_expr *const *l, unsigned op, struct kl_expr *const *r) {
     int col = column_of(c, *l, *r);
@@ -147,7 +153,7 @@ static void add_comparison(
     add_cond(to, cond);
 }
 
-/* `flag`, `NOT flag`, `flag IS TRUE`. */
+/* Adds an equality for a boolean column that is used as a condition, as in `flag`, `NOT flag` or `flag IS TRUE`. */
 static enum kl_rc add_flag(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *flag, bool value) {
     struct kl_expr_builder b = {.arena = c->in->arena};
     struct kl_expr *constant;
@@ -173,7 +179,8 @@ static enum kl_rc add_test(struct kl_chooser *c, struct kl_conds *to, const stru
     return KL_OK;
 }
 
-/* The range of what the pattern begins with; the rest of it is the filter's. */
+/* Adds a LIKE condition, which restricts the column to the range of the pattern's prefix. The filter checks the rest of
+ * the pattern. */
 static void add_pattern(const struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     struct kl_cond cond = cond_of(column_of(c, e->args[0], e->args[1]), KL_OP_LIKE, &e->args[1]);
     cond.is_weak = cond.only_path = true;
@@ -188,11 +195,12 @@ static enum kl_rc add_membership(struct kl_chooser *c, struct kl_conds *to, cons
     bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
     int col = keyed ? kl_chooser__column(c, e->args[q->key->index]) : KL_COL_NONE;
     to->whole = false;
-    bool narrows = col >= 0 && q->fixed; /* the set of a whole table does not */
+    /* a subquery without fixed conditions covers its whole table and is not selective */
+    bool narrows = col >= 0 && q->fixed;
     return narrows ? add_kept(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
 }
 
-/* `column IN (subquery)`, where the subquery names no outer row. */
+/* Adds a condition for `column IN (subquery)` if the subquery is uncorrelated. */
 static enum kl_rc add_query(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     const struct kl_expr_query *q = e->query;
     int col = q->is_set && q->kind == KL_QUERY_ANY && q->n_left == 1 ? kl_chooser__column(c, e->args[0]) : KL_COL_NONE;
@@ -203,7 +211,7 @@ static enum kl_rc add_query(struct kl_chooser *c, struct kl_conds *to, const str
     return narrows ? add_kept(c, to, cond, e) : KL_OK;
 }
 
-/* `column = ANY($1)`. */
+/* Adds a condition for `column = ANY($1)`. */
 static enum kl_rc add_array(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     struct kl_cond cond = {.col = kl_chooser__column(c, e->args[0]), .op = KL_COND_IN_SET, .only_path = true};
     to->whole &= cond.col >= 0;
@@ -216,7 +224,8 @@ static bool is_logic(const struct kl_expr *e, enum kl_expr_bool op) {
     return e->kind == KL_EXPR_KIND_LOGIC && e->op == op;
 }
 
-/* list->values NULL: it only counts. */
+/* Appends `value` to the value list of the column `slot`, or only counts it if list->values is NULL. Returns false if
+ * the value cannot be added to this list. */
 static bool to_list(
     const struct kl_chooser *c, const struct kl_expr *slot, const struct kl_expr *value, struct kl_cond *list) {
     int col = column_of(c, slot, value);
@@ -231,7 +240,7 @@ static bool to_list(
     return true;
 }
 
-/* Whether e says nothing but "this column is one of these values". */
+/* Collects the values of e into `list`. Returns true if e only tests whether one column equals one of these values. */
 static bool collect_list(const struct kl_chooser *c, const struct kl_expr *e, struct kl_cond *list) {
     if (e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ) {
         return to_list(c, e->args[0], e->args[1], list) || to_list(c, e->args[1], e->args[0], list);
@@ -257,8 +266,10 @@ static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const stru
     return KL_OK;
 }
 
-/* What e says without an OR: up to LEAF_CONDS conditions. */
+/* Maximum number of conditions that one expression without an OR can produce. */
 #define LEAF_CONDS 2
+/* Adds the conditions implied by an expression that is not split into arms. Marks the list as incomplete if the
+ * expression is not recognized. */
 static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     if (kl_chooser__is_known(c, e) && !(e->flags & (KL_EXPR_SUBQUERY | KL_EXPR_QUERY))) {
         return add_kept(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN, .only_path = true}, e);
@@ -313,7 +324,7 @@ static void add_all(struct kl_conds *to, const struct kl_conds *from) {
     to->whole &= from->whole;
 }
 
-/* *a becomes a AND b. If that has too many arms, b is left out. */
+/* Replaces *a with the arms of `a AND b`. If that would produce too many arms, b is omitted. */
 static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct kl_arms *b) {
     static const struct kl_conds unknown = {.whole = false};
     bool fits = a->n * b->n <= MAX_PRODUCT;
@@ -332,7 +343,7 @@ static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct
     return KL_OK;
 }
 
-/* (a, b) <= (x, y) is a < x OR a = x AND b <= y. */
+/* Expands a row comparison into arms. For example, (a, b) <= (x, y) becomes a < x OR (a = x AND b <= y). */
 static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
     unsigned strict = e->op == KL_OP_LE ? KL_OP_LT : e->op == KL_OP_GE ? KL_OP_GT : e->op;
     size_t n_pairs = e->n_args / 2;
@@ -349,7 +360,8 @@ static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, st
 
 static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret);
 
-/* ret->n 0: an arm says nothing, or there are too many. */
+/* Concatenates the arms of all operands of an OR. Sets ret->n to 0 if an operand has no usable condition or there are
+ * too many arms. */
 static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
     struct kl_arms *each = KL_ARENA_ARRAY(&c->arena, struct kl_arms, e->n_args);
     size_t n = 0;
@@ -370,7 +382,7 @@ static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, stru
     return KL_OK;
 }
 
-/* At least one arm. */
+/* Converts e to disjunctive normal form. The result has at least one arm. */
 static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + e->n_args, c->err));
     if (e->kind == KL_EXPR_KIND_ROWS) {
@@ -398,7 +410,8 @@ static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct 
 
 /* ---- the whole filter ---- */
 
-/* (a, b) < (x, y) lets no a through that is above x. */
+/* Adds the bound that a row comparison implies for its first column, for use in predicate ranges. For example, (a, b) <
+ * (x, y) implies a <= x. */
 static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
     unsigned op = rows->op == KL_OP_LT ? KL_OP_LE : rows->op == KL_OP_GT ? KL_OP_GE : rows->op;
     size_t n = c->top.n;
@@ -408,6 +421,7 @@ static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
     }
 }
 
+/* Adds each AND operand of e to the top-level conditions if it has one arm, and otherwise to the ORs. */
 static enum kl_rc collect(struct kl_chooser *c, const struct kl_expr *e) {
     struct kl_arms arms;
     if (is_logic(e, KL_EXPR_AND)) {
@@ -430,7 +444,8 @@ static enum kl_rc collect(struct kl_chooser *c, const struct kl_expr *e) {
     return KL_OK;
 }
 
-/* The caller's conditions come first: of two equalities of one column the first is used. */
+/* The statement's filter is collected before the policy filters, because the first of two equalities on a column is the
+ * one that is used. */
 enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *in, struct kl_err *err) {
     *c = (struct kl_chooser){.in = in, .err = err};
     kl_arena_init(&c->arena, ARENA_BYTES);

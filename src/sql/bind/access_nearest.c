@@ -1,9 +1,9 @@
-/* Which vector index serves a statement: ORDER BY the distance between a column and something that no row has a part
- * in, with a LIMIT. It goes beside a scan of all rows, never instead of a path that narrows. */
+/* Chooses a vector index for a statement that has a LIMIT and is ordered by the distance between a column and a
+ * row-independent value. The index is an alternative to scanning all rows, and never replaces a selective path. */
 #include "sql/bind/binder.h"
 #include "sql/expr/node.h"
 
-/* The metric by which less is nearer; 0: e is no distance. */
+/* Returns the distance metric of a sort key that puts the nearest rows first, or 0 for any other key. */
 static enum kl_metric metric_of(const struct kl_order_key *k) {
     static const struct {
         const char *function;

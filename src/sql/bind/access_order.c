@@ -1,16 +1,16 @@
-/* How much of ORDER BY the entries of a key or index give (access.h).
+/* Determines how much of ORDER BY the entries of a key or index provide (access.h).
  *
- * Entries come by their columns, NULLs last, then by _seq; or all the other way round. A column that the filter holds
- * to one value orders nothing, neither in ORDER BY nor in the index. Two more orders can be had when the statement
- * runs: NULLs of the first column that matters may go to the other end, and ranges that differ in their leading columns
- * may be merged by the columns after these. */
+ * Entries are sorted by their columns with NULLs last, then by _seq, and can also be read in reverse. A column that the
+ * filter restricts to one value is ignored, both in ORDER BY and in the index. The engine can produce two more orders
+ * at run time: it can move the NULLs of the first significant column to the other end, and it can merge ranges that
+ * differ in their leading columns by the columns that follow. */
 #include "sql/bind/access.h"
 
 static bool is_constant(const struct kl_chooser *c, int col) {
     return kl_conds__find(&c->top, col, KL_OP_EQ) || kl_conds__find(&c->top, col, KL_COND_IS_NULL);
 }
 
-/* In a row that meets the filter. */
+/* Returns true if the column can be NULL in a row that satisfies the filter. */
 static bool may_be_null(const struct kl_chooser *c, int col) {
     const struct kl_column *column = col >= 0 ? &c->in->table->cols[col] : NULL;
     bool may = column && column->nullable && column->pk_pos == 0;
@@ -21,7 +21,7 @@ static bool may_be_null(const struct kl_chooser *c, int col) {
     return may;
 }
 
-/* Key i of ORDER BY is the same in all rows that the keys before it leave in a tie. */
+/* Returns true if ORDER BY key i cannot affect the order, because it is constant or repeats an earlier key. */
 static bool orders_nothing(const struct kl_chooser *c, size_t i) {
     int col = kl_chooser__column(c, c->in->order[i].expr);
     if (col == KL_COL_NONE) {
@@ -43,6 +43,7 @@ static size_t skip_constants(const struct kl_chooser *c, const struct kl_key_col
     return at;
 }
 
+/* Returns true if no two matching rows have the same key, that is, if the key is unique and cannot contain NULLs. */
 static bool tells_rows_apart(const struct kl_chooser *c, const struct kl_key_cols *key) {
     bool does = key->unique;
     for (size_t i = 0; does && i < key->n; i++) {
@@ -51,7 +52,8 @@ static bool tells_rows_apart(const struct kl_chooser *c, const struct kl_key_col
     return does;
 }
 
-/* The leading keys of ORDER BY that the columns from `from` on give. Sets direction and NULLs of *p. */
+/* Returns the number of leading ORDER BY keys that the key's columns provide, starting at column `from`. Sets the
+ * direction and the NULL ordering in *p. */
 static size_t count_served(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t from, bool merged, struct kl_access_path *p) {
     size_t at = from, i = 0;
@@ -84,7 +86,8 @@ static size_t count_served(
 void kl_chooser__order(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t n_fixed, struct kl_access_path *p) {
     size_t first = skip_constants(c, key, 0), most = 0;
-    bool limited = c->in->limit != NULL; /* else sorting everything is quicker than merging, or sorting in parts */
+    /* without a LIMIT, a full sort is faster than merging ranges or sorting incrementally */
+    bool limited = c->in->limit != NULL;
     for (size_t from = first; from == first || (limited && from <= n_fixed); from++) {
         struct kl_access_path tried = {0};
         bool matters = from == skip_constants(c, key, from);
@@ -105,7 +108,7 @@ bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward) {
     for (size_t i = 0; i < c->in->n_order; i++) {
         if (kl_chooser__column(c, c->in->order[i].expr) == KL_COL_SEQ) {
             *ret_backward = c->in->order[i].descending;
-            return true; /* whatever follows: no two rows have the same _seq */
+            return true; /* later keys do not matter, because _seq is unique */
         }
         if (!orders_nothing(c, i)) {
             return false;

@@ -1,5 +1,5 @@
-/* Predicate ranges: what a filter says about each column, whatever path is taken. Scans leave out files by them, and a
- * change finds the subscriptions that it may concern. */
+/* Derives predicate ranges, which are a filter's restrictions on each column and are independent of the access path.
+ * Scans use them to skip files, and live queries use them to find the subscriptions that a change may affect. */
 #include "sql/bind/access.h"
 
 static const struct kl_cond *find_cond(const struct kl_chooser *c, int col, unsigned op) {
@@ -16,7 +16,7 @@ static const struct kl_expr *find_value(const struct kl_chooser *c, int col, uns
     return found ? *found->values : NULL;
 }
 
-/* Everything that the filter says about one column; equality before IN, before a range. */
+/* Returns the predicate range of one column. An equality takes precedence over IN, and IN over bounds. */
 static struct kl_predicate_range range_of(const struct kl_chooser *c, int col) {
     const struct kl_cond *eq = find_cond(c, col, KL_OP_EQ), *in = eq ? eq : find_cond(c, col, KL_COND_IN);
     struct kl_predicate_range d = {.col = (int16_t)col};
@@ -55,14 +55,14 @@ enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_ra
     return KL_OK;
 }
 
-/* ---- what a subscription is found by ---- */
+/* ---- choosing the range by which a subscription is indexed ---- */
 
 enum {
-    DEMAND_KEY = 6, /* a column whose values are unique */
+    DEMAND_KEY = 6, /* equality on a column with unique values */
     DEMAND_EQ = 5,
     DEMAND_IN = 4,
-    DEMAND_RANGE = 3, /* closed on both sides */
-    DEMAND_FLAG = 2,  /* half of the rows have the same boolean */
+    DEMAND_RANGE = 3, /* a range with both bounds */
+    DEMAND_FLAG = 2,  /* equality on a boolean column, which is assumed to match half of the rows */
     DEMAND_HALF = 1,
 };
 
@@ -75,7 +75,7 @@ static bool is_unique(const struct kl_table *t, int col) {
     return unique;
 }
 
-/* How much it narrows; 0: too little for a subscription to be found by it. */
+/* Returns a score for the selectivity of a range, or 0 if the range is too wide to index a subscription by. */
 static int score_range(const struct kl_table *t, const struct kl_predicate_range *d) {
     if (d->n_in == 1) {
         bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;

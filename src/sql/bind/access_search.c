@@ -1,8 +1,9 @@
-/* Which text index narrows a condition `x @@ query`.
+/* Chooses a text index for a condition `x @@ query`.
  *
- * The index has the words of its columns, so x may be made of them in any way that makes no other words:
- * coalesce(title, '') || ' ' || body. What comes out is looked at again: an index over more columns than the condition
- * names, or a query of which it can tell only a part, lets in too much, never too little. */
+ * The index contains the words of its columns, so x may combine those columns in any form that creates no new words,
+ * such as coalesce(title, '') || ' ' || body. The condition is rechecked on every row that the index returns. An index
+ * that covers more columns than the condition, or that can evaluate only part of the query, returns extra rows but
+ * never misses one. */
 #include "sql/bind/binder.h"
 #include "text/text.h"
 
@@ -10,7 +11,7 @@ static bool calls(const struct kl_expr *e, const char *name) {
     return e->kind == KL_EXPR_KIND_CALL && strcmp(e->func->name, name) == 0;
 }
 
-/* ---- does an index have all words of a text? ---- */
+/* ---- checking that an index contains all words of an expression ---- */
 
 struct cover {
     const struct kl_access_input *in;
@@ -27,7 +28,8 @@ static bool has_column(const struct cover *c, const struct kl_expr *e) {
     return false;
 }
 
-/* A constant without words; apart: it keeps those beside it apart. */
+/* Returns true if e is a string constant without any words. If `separates` is set, it must also contain a space, so
+ * that it separates the adjacent strings. */
 static bool is_blank(const struct kl_expr *e, bool apart) {
     struct kl_text_reader r;
     struct kl_text_word w;
@@ -41,7 +43,8 @@ static bool is_blank(const struct kl_expr *e, bool apart) {
 
 static bool covers(const struct cover *c, const struct kl_expr *e);
 
-/* Texts one after the other, with blanks between them. right: the last of those before e, NULL for none. */
+/* Returns true if the index covers every operand of a concatenation, and blank constants separate the operands. *last
+ * is the operand before e, or NULL, and is updated. */
 static bool covers_joined(const struct cover *c, const struct kl_expr *e, const struct kl_expr **last) {
     if (e->kind == KL_EXPR_KIND_OP && e->op == KL_OP_CONCAT) {
         return covers_joined(c, e->args[0], last) && covers_joined(c, e->args[1], last);
@@ -51,6 +54,8 @@ static bool covers_joined(const struct cover *c, const struct kl_expr *e, const 
     return apart && covers(c, e);
 }
 
+/* Returns true if the index contains every word that e can produce. e may be an indexed column, a blank constant, or a
+ * concatenation, coalesce or concat_ws of these. */
 static bool covers(const struct cover *c, const struct kl_expr *e) {
     const struct kl_expr *last = NULL;
     if (e->kind == KL_EXPR_KIND_SLOT) {
@@ -80,9 +85,10 @@ static const struct kl_index *index_of(const struct kl_access_input *in, const s
     return NULL;
 }
 
-/* ---- finding it ---- */
+/* ---- finding the condition ---- */
 
-/* The language that is named, or the one that counts where none is. */
+/* Stores in *ret the language that the constant `named` specifies, or English if `named` is NULL. Returns false if it
+ * is not a constant or not a known language. */
 static bool language_of(const struct kl_expr *named, int *ret) {
     if (named && (!kl_expr__is_const(named) || named->value.null)) {
         return false;
@@ -90,6 +96,8 @@ static bool language_of(const struct kl_expr *named, int *ret) {
     return kl_text_language(named ? kl_val_slice(&named->value) : KL_S("english"), ret, NULL) == KL_OK;
 }
 
+/* Fills *ret for one @@ condition. Returns true if its query does not depend on the row and a text index covers its
+ * document. */
 static bool match(const struct kl_access_input *in, const struct kl_expr *e, struct kl_access_search *ret) {
     const struct kl_expr *text = e->args[0], *query = e->args[1], *named = e->n_args > 2 ? e->args[2] : NULL;
     if (calls(query, "to_tsvector")) {
@@ -112,7 +120,7 @@ static bool match(const struct kl_access_input *in, const struct kl_expr *e, str
     return ix != NULL;
 }
 
-/* The first that can be narrowed, among conditions that all have to be met. */
+/* Finds the first operand of the top-level AND that can use a text index. Returns false if there is none. */
 static bool find(const struct kl_access_input *in, const struct kl_expr *e, struct kl_access_search *ret) {
     if (calls(e, "@@")) {
         return match(in, e, ret);

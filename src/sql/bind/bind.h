@@ -1,4 +1,5 @@
-/* Names and stored expressions, bound against the catalog. What needs PostgreSQL's tree is in binder.h. */
+/* Resolves names and binds stored expressions against the catalog. Functions that need the types of PostgreSQL's parse
+ * tree are declared in binder.h. */
 #ifndef KL_SQL_BIND_BIND_H
 #define KL_SQL_BIND_BIND_H
 
@@ -6,49 +7,56 @@
 
 /* ---- relations and columns ---- */
 struct kl_rel_name {
-    struct kl_slice ns, name; /* ns may be empty. A database in front of it is this one, whatever its name */
+    /* ns is empty for an unqualified name; a database qualifier is ignored and always means this database */
+    struct kl_slice ns, name;
     int position;
 };
-/* The stored name of the namespace that a relation is looked for in. ns: as written, or empty: then a temporary
- * table of that name comes first. Those of other connections are in none. */
+/* Returns the catalog name of the namespace in which to look up a relation. `ns` is the namespace as written, or empty.
+ * For an unqualified name, the session's temporary tables take precedence over the search path. Temporary tables of
+ * other connections are never found. */
 struct kl_slice kl_sql_namespace_of(
     const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name);
-/* Finds a table; unqualified names are looked up in the session's namespace. KL_E_NOT_FOUND "Table
- * not found: ns.t". No permission check. */
+/* Finds a table without checking permissions. Unqualified names are resolved by kl_sql_namespace_of. Fails with
+ * KL_E_NOT_FOUND ("Table not found: ns.t") if there is no such table. */
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
 /* Finds a table for a statement that shows its definition. A table that the caller may not query is reported as
  * missing, because pg_catalog hides it too. */
 enum kl_rc kl_sql__visible_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
-/* Whether the namespace of a qualified column is the table's. */
+/* Returns true if `written`, the namespace qualifier of a column reference, resolves to the namespace of table t. */
 bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written);
-/* Both, for everything that a SELECT names. */
+/* Finds a relation that a SELECT refers to and checks that the caller may read it, or subscribe to it in a live query.
+ * Also finds pg_catalog relations and the results of earlier steps of the statement. */
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
-/* column "x" does not exist, at the position, with a near name as hint. qualifier may be empty. */
+/* Sets the error `column "x" does not exist` at `position`, suggests a similar column name in the hint, and returns
+ * KL_E_EXEC. `qualifier` may be empty. */
 enum kl_rc kl_sql__no_column(
     const struct kl_table *t, struct kl_slice qualifier, struct kl_slice name, int position, struct kl_err *err);
-/* Index of a column, or KL_COL_SEQ, KL_COL_DELETED (not in system relations); -3: none. */
+/* The column index that means "no such column". */
 #define KL_COL_NONE (-3)
+/* Returns the index of the named column, or KL_COL_NONE. Returns KL_COL_SEQ for _seq and KL_COL_DELETED for _deleted,
+ * which system relations do not have. */
 int kl_sql__column(const struct kl_table *t, struct kl_slice name);
-struct kl_sink_col kl_sql__sink_col(
-    const struct kl_table *t, int col); /* name, type, flags of a column or pseudo column */
+/* Returns the name, type and flags of a column or pseudo-column, as they are reported in a result. */
+struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col);
 
-/* ---- expressions that the catalog keeps as text ---- */
-/* A DEFAULT that is an expression, of its column's type. Lives in `arena`. */
+/* ---- expressions that the catalog stores as text ---- */
+/* Binds the DEFAULT expression of a column and casts it to the column's type. The result is allocated in `arena`. */
 enum kl_rc kl_sql_bind_default(
     const struct kl_column *c, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
-/* The condition of a CHECK constraint over the table's columns (slots as in kl_plan_dml), for checking the rows that
- * are there. Lives in `arena`. */
+/* Binds the condition of a CHECK constraint over the table's columns, for example to validate existing rows. Slots are
+ * numbered as in kl_plan_dml. The result is allocated in `arena`. */
 enum kl_rc kl_sql_bind_check(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
-/* Whether the condition of a topic's source can be worked out for each row of the table, by kl_sql_bind_check. */
+/* Checks that the condition of a topic source is accepted by kl_sql_bind_check and does not depend on the session, so
+ * that it can be evaluated for each row of the table. */
 enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err);
 
-/* Whether the conditions of a policy mean something for the table, and the caller may read what they name. ret_names:
- * a hash of the tables and columns that their names stand for. */
+/* Checks that the conditions of a policy are valid for the table, and that the caller may read the tables that they
+ * refer to. *ret_names receives a hash of the tables and columns that their names resolve to. */
 enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
     uint64_t *ret_names, struct kl_err *err);
 /* Returns a table that a subquery of p reads and that has row-level security once p is a policy of t, or NULL. */
@@ -57,33 +65,42 @@ const struct kl_table *kl_sql__protected_table_read(
 /* Returns a table with a policy whose subquery reads t, or NULL. */
 const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t);
 
-/* The columns that a stored expression names, each once, in the order of the text. ret: has room for all. */
+/* Stores in `ret` the distinct columns that a stored expression refers to, in order of appearance, and returns their
+ * number. `ret` must have space for all columns of the table. */
 size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret);
-/* Every name in a FROM of a query, as written (ns may be empty), unless a WITH anywhere in it has that name. */
+/* Callback that receives a relation name as written in the query. `ns` is empty for an unqualified name. */
 typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice name);
+/* Parses a query and calls `visit` for every relation name in its FROM clauses. An unqualified name is skipped if a
+ * WITH clause anywhere in the query defines it. */
 enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err);
-/* The text of a view, in which `t` has a new name; the old one stays as its alias. `cat` has the old name. */
+/* Appends to `out` the view's SQL with every reference to `t` changed to `new_name`. A reference without an alias gets
+ * the old name as its alias. `cat` must still contain the old name. */
 enum kl_rc kl_sql_rename_relation(const struct kl_cat *cat, const struct kl_table *view, const struct kl_table *t,
     struct kl_slice new_name, struct kl_buf *out, struct kl_err *err);
-/* category: as catcode of pg_get_keywords(). */
+/* Calls `visit` for every SQL keyword. `category` is the catcode that pg_get_keywords() reports. */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
 
-/* ---- a statement that PostgreSQL's parser reads ---- */
-/* A statement that PostgreSQL's parser reads: plan kinds SELECT, DUCK, INSERT, UPDATE, DELETE. text
- * is NUL-terminated. types: of $1..; values are numbered from 1. plain: text is what the caller
- * wrote, positions mean something. internal: no permission check (SHOW ...). */
+/* ---- statements that are parsed by PostgreSQL's parser ---- */
+/* Input for binding a statement with PostgreSQL's parser, which yields a SELECT, DUCK, INSERT, UPDATE or DELETE plan.
+ * `text` is NUL-terminated, and `types` lists the types of $1, $2 and so on. `plain` means that `text` is exactly what
+ * the client wrote, so that error positions are meaningful. `internal` skips permission checks, as for the queries that
+ * implement SHOW. */
 struct kl_query_input {
     const char *text;
     const struct kl_type *types;
     unsigned n_types;
     bool plain, internal;
-    bool unordered;           /* rows may come in any order unless the statement says one */
-    bool declared;            /* its rows do not go straight to a client: * is without _seq and _deleted */
-    bool narrow;              /* integer literals are INT where they fit */
-    struct kl_type *inferred; /* n_types, as in struct kl_sql_ctx; or NULL */
+    bool unordered; /* true if rows may be returned in any order unless the statement has an ORDER BY */
+    /* true if * expands to the declared columns only, without _seq and _deleted, as when the rows are not sent directly
+     * to a client */
+    bool declared;
+    bool narrow; /* true if integer literals have type INT when they fit in it */
+    /* receives the inferred types of the n_types parameters, as in struct kl_sql_ctx; may be NULL */
+    struct kl_type *inferred;
 };
 
-/* The type for a DECIMAL of more digits than there are: it keeps 20 before the point, if it asks for them. */
+/* Returns the 38-digit type that substitutes for a DECIMAL with a higher precision. It preserves up to 20 of the
+ * requested digits before the decimal point and reduces the scale to fit. */
 struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale);
 
 #endif

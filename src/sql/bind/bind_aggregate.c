@@ -1,5 +1,6 @@
-/* Calls of aggregates and window functions. Each becomes a node that reads one of ev->results; equal calls of an
- * aggregate share theirs. A form that is wrong, or that only DuckDB has, is KL_E_UNSUPPORTED. */
+/* Binds calls of aggregates and window functions. Each call becomes a node that reads an entry of ev->results, and
+ * identical aggregate calls share one entry. A form that is invalid, or that only DuckDB supports, fails with
+ * KL_E_UNSUPPORTED. */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 
@@ -8,8 +9,9 @@ static enum kl_rc other_form(struct kl_binder *b, const PgQuery__FuncCall *f, st
         err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this form of function call is not supported here");
 }
 
-/* ---- equal expressions ---- */
+/* ---- expression equality ---- */
 
+/* Returns true if two nodes of the same kind have the same attributes. Their arguments are not compared. */
 static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
     switch (a->kind) {
     case KL_EXPR_KIND_CONST:
@@ -81,10 +83,11 @@ static bool is_aggregate(const PgQuery__Node *n) {
 
 bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
 
-/* Arrays and embeddings have no order here. */
+/* Returns false for arrays and embeddings, which the native executor cannot sort or compare. */
 static bool is_comparable(const struct kl_expr *e) { return !kl_expr__is_array(e) && e->type.id != KL_T_EMBEDDING; }
 
-/* An item of ORDER BY inside a call or a window: never a position or the name of an output column. */
+/* Binds an ORDER BY item inside an aggregate call or a window. There it is always an expression, never the position or
+ * name of an output column. */
 static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__SortBy *sort,
     struct kl_order_key *ret, struct kl_err *err) {
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
@@ -98,7 +101,8 @@ static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f,
     return is_comparable(e) ? KL_OK : other_form(b, f, err);
 }
 
-/* With DISTINCT, the values of a text that grows come in their own order, as in PostgreSQL. */
+/* Binds the ORDER BY inside an aggregate call. With DISTINCT and no ORDER BY, string, array and JSON aggregates sort by
+ * their argument, as in PostgreSQL. */
 static enum kl_rc bind_inner_order(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, f->n_agg_order + 1);
@@ -115,6 +119,7 @@ static enum kl_rc bind_inner_order(
     return KL_OK;
 }
 
+/* Binds the one or two arguments of an aggregate call, and checks that the native executor supports their types. */
 static enum kl_rc bind_arguments(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     size_t n = agg->kind == KL_AGG_STRING || agg->kind == KL_AGG_JSON_OBJECT ? 2 : 1;
@@ -151,6 +156,7 @@ static enum kl_rc bind_arguments(
     return separates && !(agg->distinct && n == 2 && args[1]->flags & KL_EXPR_ROW) ? KL_OK : other_form(b, f, err);
 }
 
+/* Determines the result type of an aggregate from its kind and the type of its argument. */
 static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     enum kl_rc rc = kl_agg_type(agg->kind, agg->arg ? agg->arg->type : KL_TYPE(NULL), &agg->type, err);
     if (rc != KL_OK && agg->kind > KL_AGG_AVG) {
@@ -160,7 +166,8 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     if (rc != KL_OK && err) {
         err->position = kl_sql__at(b, f->location);
     }
-    if (agg->type.pg == KL_PG_VARCHAR || agg->type.pg == KL_PG_NUMERIC) { /* as in PostgreSQL: text, and no modifier */
+    if (agg->type.pg == KL_PG_VARCHAR || agg->type.pg == KL_PG_NUMERIC) {
+        /* As in PostgreSQL, a varchar result becomes text and a numeric result loses its type modifier. */
         agg->type.pg = KL_PG_DEFAULT;
         agg->type.dim = 0;
     }
@@ -172,7 +179,7 @@ static bool is_percentile(enum kl_agg_kind kind) {
     return kind == KL_AGG_PERCENTILE_CONT || kind == KL_AGG_PERCENTILE_DISC;
 }
 
-/* (fraction) WITHIN GROUP (ORDER BY value) */
+/* Binds the arguments of a percentile aggregate, which has the form (fraction) WITHIN GROUP (ORDER BY value). */
 static enum kl_rc bind_percentile(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
@@ -199,7 +206,8 @@ static enum kl_rc bind_percentile(
     return KL_OK;
 }
 
-/* Where only the type is asked for, FILTER and ORDER BY are left out. */
+/* Binds the arguments, FILTER and ORDER BY of an aggregate call, and sets its type. FILTER and ORDER BY are skipped
+ * during type inference. */
 static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     agg->distinct = f->agg_distinct && !b->column_type;
     KL_TRY(!f->agg_within_group == !is_percentile(agg->kind) ? KL_OK : other_form(b, f, err));
@@ -222,7 +230,8 @@ static bool same_aggregate(const struct kl_agg *a, const struct kl_agg *b) {
            a->n_order == b->n_order && kl_sql__same_order(a->order, b->order, a->n_order);
 }
 
-/* The list with room for one more item; NULL without memory. It doubles when its length is a power of two. */
+/* Returns the list with space for one more item, or NULL if out of memory. The capacity doubles whenever the length is
+ * a power of two. */
 static void *with_room(struct kl_arena *arena, void *list, size_t n, size_t size) {
     void *grown = n & (n - 1) ? list : kl_arena_calloc(arena, 2 * n + 1, size);
     return grown != NULL && grown != list && n > 0 ? memcpy(grown, list, n * size) : grown;
@@ -262,7 +271,7 @@ enum kl_rc kl_sql__bind_aggregate(
 
 /* ---- window functions ---- */
 
-/* The window of the WINDOW clause with this name, if it builds on no other; else NULL. */
+/* Returns the window with this name in the WINDOW clause, or NULL if there is none or it is based on another window. */
 static const PgQuery__WindowDef *named_window(const PgQuery__SelectStmt *s, const char *name) {
     for (size_t i = 0; i < s->n_window_clause; i++) {
         const PgQuery__WindowDef *w = s->window_clause[i]->window_def;
@@ -279,7 +288,8 @@ static bool frame_rows(const PgQuery__Node *offset, bool preceding, struct kl_fr
     return rows >= 0;
 }
 
-/* Frames that count ROWS, and those of RANGE and GROUPS that have no offset. */
+/* Binds the frame of a window. Returns false unless it is a ROWS frame with constant offsets, or a RANGE or GROUPS
+ * frame without offsets. EXCLUDE is not supported. */
 static bool bind_frame(const PgQuery__WindowDef *def, struct kl_window *w) {
     int f = def->frame_options;
     bool rows = f & KL_PG_FRAME_ROWS, ok = f < KL_PG_FRAME_EXCLUDE_CURRENT;
@@ -297,6 +307,7 @@ static bool bind_frame(const PgQuery__WindowDef *def, struct kl_window *w) {
     return ok && !(f & KL_PG_FRAME_GROUPS && def->n_order_clause == 0);
 }
 
+/* Binds the OVER clause of a call: its frame, and its PARTITION BY and ORDER BY keys as one list. */
 static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
     bool named = kl_pg__slice(f->over->name).len > 0;
     const PgQuery__WindowDef *def = named ? named_window(b->stages->select, f->over->name) : f->over;
@@ -318,6 +329,7 @@ static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, str
     return KL_OK;
 }
 
+/* Binds the integer argument of lag, lead, nth_value or ntile. Only for lag and lead may it depend on the row. */
 static enum kl_rc bind_distance(
     struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__Node *n, struct kl_window *w, struct kl_err *err) {
     struct kl_expr *e;
@@ -331,7 +343,7 @@ static enum kl_rc bind_distance(
     return KL_OK;
 }
 
-/* (value [, distance [, default]]) */
+/* Binds the arguments (value [, distance [, default]]) of a window function that returns a value from another row. */
 static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
     struct kl_expr *both[2] = {NULL, NULL};
     int at = kl_sql__at(b, f->location);
@@ -348,13 +360,14 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     return KL_OK;
 }
 
+/* Identifies the window function or aggregate of a call with OVER, and binds its arguments. */
 static enum kl_rc bind_function(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
     static const struct {
         const char *name;
         enum kl_window_kind kind;
         size_t least_args, most_args;
-        uint8_t type; /* KL_T_NULL: that of its first argument */
+        uint8_t type; /* result type; KL_T_NULL means the type of the first argument */
     } known[] = {
         {"row_number", KL_WINDOW_ROW_NUMBER, 0, 0, KL_T_BIGINT},
         {"rank", KL_WINDOW_RANK, 0, 0, KL_T_BIGINT},

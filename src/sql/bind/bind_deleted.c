@@ -1,6 +1,6 @@
-/* Conditions on _deleted. Reads see live rows only, so `_deleted = false` says what is so anyway.
- * `_deleted = true` asks for the deleted rows that are still kept: the native executor reads them, from one table. Any
- * other condition is refused instead of answered with too little. */
+/* Checks conditions on _deleted. Reads normally return only live rows, so `_deleted = false` is always true. `_deleted
+ * = true` requests the deleted rows that are still retained, which the native executor can read from a single table.
+ * Any other condition on _deleted is rejected, because it would silently return an incomplete result. */
 #include "sql/bind/binder.h"
 
 static bool is_deleted(const PgQuery__Node *n) {
@@ -23,7 +23,7 @@ static bool equals(const PgQuery__AExpr *e, bool value) {
            ((is_deleted(e->lexpr) && is_bool(e->rexpr, value)) || (is_bool(e->lexpr, value) && is_deleted(e->rexpr)));
 }
 
-/* _deleted = true, _deleted, _deleted IS TRUE, alone or among others that all have to hold */
+/* Returns true if n is `_deleted = true`, `_deleted` or `_deleted IS TRUE`, either alone or as an operand of AND. */
 static bool says_deleted(const PgQuery__Node *n) {
     switch (n ? n->node_case : PG_QUERY__NODE__NODE__NOT_SET) {
     case PG_QUERY__NODE__NODE_COLUMN_REF:
@@ -49,7 +49,7 @@ bool kl_sql__asks_deleted(const PgQuery__SelectStmt *s) {
     return s->n_from_clause == 1 && says_deleted(s->where_clause);
 }
 
-/* _deleted = false, NOT _deleted, _deleted IS FALSE, _deleted IS NOT TRUE */
+/* Returns true if n is `_deleted = false`, `NOT _deleted`, `_deleted IS FALSE` or `_deleted IS NOT TRUE`. */
 static bool says_live(const PgQuery__Node *n) {
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_A_EXPR:

@@ -1,18 +1,20 @@
-/* Enums in expressions. Their values are texts, so both executors rewrite what has to know more:
+/* Rewrites expressions that involve enums. Enum values are stored as strings, so for both executors, every operation
+ * that depends on the enum type is rewritten as a function call:
  *
- *   x::mood, m = 'x'    _enum_value(x, T), m = _enum_value('x', T)      fails for a text that is no label
- *   m < x, ORDER BY m   _enum_position(m, T) < _enum_position(x, T)     in the order of the declaration
+ *   x::mood, m = 'x'    _enum_value(x, T), m = _enum_value('x', T)      fails if the string is not a label
+ *   m < x, ORDER BY m   _enum_position(m, T) < _enum_position(x, T)     compares in declaration order
  *   min(m)              _enum_label(min(_enum_position(m, T)), T)
  *
- * T is the type as a constant (func/func_enum.c). What has been rewritten is no enum any more, so a second pass leaves
- * it alone. New nodes are in the arena, and share the old ones. */
+ * T is a constant that encodes the type (func/func_enum.c). A rewritten expression does not have an enum type, so a
+ * second pass leaves it unchanged. New nodes are allocated in the arena and share subtrees with the original nodes. */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/search_path.h"
 
-#define DEPTH_MAX 16 /* of COALESCE and the like around an enum */
+/* maximum nesting of COALESCE, CASE and similar expressions through which an enum type is inferred */
+#define DEPTH_MAX 16
 
-/* ---- which type ---- */
+/* ---- finding the enum type ---- */
 
 const struct kl_enum *kl_sql__enum_named(const struct kl_enum_scope *s, struct kl_slice ns, struct kl_slice name) {
     const struct kl_enum *e = NULL;
@@ -42,7 +44,8 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_enum_scope *s, const 
     }
     const struct kl_enum *e = kl_sql__enum_named(s, kl_pg__slice(ns), kl_slice_str(name));
     struct kl_type built_in;
-    bool is_lower = !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ"); /* "File" may be an enum, file is not */
+    /* a quoted name such as "File" may be an enum, but lowercase file is the built-in type */
+    bool is_lower = !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ");
     return e && !ns && is_lower && kl_type_parse(kl_slice_str(name), &built_in, NULL) == KL_OK ? NULL : e;
 }
 
@@ -51,6 +54,8 @@ static bool is_extreme(const PgQuery__FuncCall *f) {
     return f->n_args == 1 && (kl_slice_eq_str(name, "min") || kl_slice_eq_str(name, "max"));
 }
 
+/* Returns the enum type of the first item that has one, or NULL. The type propagates through COALESCE, GREATEST, LEAST,
+ * min, max and CASE. */
 static const struct kl_enum *enum_of_any(
     const struct kl_enum_scope *s, PgQuery__Node *const *items, size_t n, int depth) {
     const struct kl_enum *e = NULL;
@@ -94,7 +99,7 @@ const struct kl_enum *kl_sql__enum_of(const struct kl_enum_scope *s, const PgQue
 
 struct rewriting {
     const struct kl_enum_scope *s;
-    bool failed; /* for want of memory */
+    bool failed; /* true if an allocation has failed */
 };
 
 static void *copy_of(struct rewriting *w, const void *from, size_t bytes) {
@@ -104,7 +109,8 @@ static void *copy_of(struct rewriting *w, const void *from, size_t bytes) {
 }
 #define COPY(w, from) ((__typeof__(from))copy_of(w, from, sizeof(*(from))))
 
-/* A node around a copy of the message. All members of its union are pointers. */
+/* Creates a node that wraps a copy of the message. Any member of the node's union can be assigned, because all of them
+ * are pointers. */
 static PgQuery__Node *node_around(struct rewriting *w, PgQuery__Node__NodeCase kind, const ProtobufCMessage *m) {
     PgQuery__Node n = PG_QUERY__NODE__INIT;
     n.node_case = kind;
@@ -123,6 +129,8 @@ static void put_word(struct kl_buf *out, const char *word) {
     kl_buf_puts(out, word);
 }
 
+/* Creates the string constant that encodes an enum type: its name and then its labels, each prefixed with its
+ * length. */
 static PgQuery__Node *type_constant(struct rewriting *w, const struct kl_enum *e) {
     PgQuery__AConst c = PG_QUERY__A__CONST__INIT;
     PgQuery__String s = PG_QUERY__STRING__INIT;
@@ -166,7 +174,8 @@ static bool is_given(const PgQuery__Node *n) {
     return n->node_case == PG_QUERY__NODE__NODE_PARAM_REF || kl_pg__text_const(n) != NULL;
 }
 
-/* One side of a comparison, or each item of its list. Equality needs no positions, and so can use an index. */
+/* Rewrites one side of an enum comparison, or each item if that side is a list. Only ordered comparisons are converted
+ * to label positions, so an equality can still use an index. */
 static PgQuery__Node *compared(struct rewriting *w, PgQuery__Node *n, const struct kl_enum *e, bool ordered) {
     if (n->node_case != PG_QUERY__NODE__NODE_LIST) {
         return ordered ? call(w, "_enum_position", n, e) : is_given(n) ? call(w, "_enum_value", n, e) : n;
@@ -181,7 +190,7 @@ static PgQuery__Node *compared(struct rewriting *w, PgQuery__Node *n, const stru
     return changed ? node_around(w, n->node_case, &list.base) : n;
 }
 
-/* (m, id) > (x, y) */
+/* Rewrites the enum fields of an ordered row comparison such as (m, id) > (x, y). */
 static void compare_rows(struct rewriting *w, PgQuery__AExpr *x) {
     PgQuery__RowExpr l = *x->lexpr->row_expr, r = *x->rexpr->row_expr;
     if (l.n_args != r.n_args || (!enum_of_any(w->s, l.args, l.n_args, 0) && !enum_of_any(w->s, r.args, r.n_args, 0))) {
@@ -198,6 +207,8 @@ static void compare_rows(struct rewriting *w, PgQuery__AExpr *x) {
     x->rexpr = node_around(w, PG_QUERY__NODE__NODE_ROW_EXPR, &r.base);
 }
 
+/* Rewrites an equality, IN, BETWEEN or ordered comparison that has an enum operand. Returns n itself if nothing
+ * changes. */
 static const PgQuery__Node *rewrite_comparison(struct rewriting *w, const PgQuery__Node *n) {
     PgQuery__AExpr x = *n->a_expr;
     const char *op =
@@ -231,6 +242,8 @@ static const PgQuery__Node *rewrite_cast(struct rewriting *w, const PgQuery__Typ
     return call(w, "_enum_value", node_around(w, PG_QUERY__NODE__NODE_TYPE_CAST, &to_text.base), e);
 }
 
+/* Applies the enum rewrite rules to one node, without descending into its children. Returns n itself if no rule
+ * applies. */
 static const PgQuery__Node *rewrite(struct rewriting *w, const PgQuery__Node *n) {
     PgQuery__Node__NodeCase kind = n->node_case;
     bool picks = kind == PG_QUERY__NODE__NODE_FUNC_CALL || kind == PG_QUERY__NODE__NODE_MIN_MAX_EXPR;
@@ -259,7 +272,8 @@ enum kl_rc kl_sql__with_enums(const struct kl_enum_scope *s, const PgQuery__Node
 
 /* ---- ORDER BY ---- */
 
-/* The expression of the output column that a key names by its position or name; else the key. */
+/* Returns the expression of the output column that a sort key refers to by position or name, or the key itself if it
+ * refers to none. */
 static const PgQuery__Node *sorted_expression(const PgQuery__SelectStmt *select, const PgQuery__Node *key) {
     bool bare = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;
     const char *name = bare ? kl_pg__string(key->column_ref->fields[0]) : NULL;
@@ -285,7 +299,7 @@ enum kl_rc kl_sql__enum_sort_key(
     return w.failed ? kl_sql__no_room(err) : KL_OK;
 }
 
-/* ---- the native binder's columns ---- */
+/* ---- column lookup for the native binder ---- */
 
 static const struct kl_enum *native_column(const void *ctx, const PgQuery__ColumnRef *ref) {
     const struct kl_binder *b = ctx;

@@ -1,6 +1,6 @@
-/* Scalar expressions of PostgreSQL's tree into our own. What has no native form is
- * KL_E_UNSUPPORTED; the caller then turns to DuckDB or refuses. Recursion is bounded by the guard
- * in front of the parser (scan_guard.c). */
+/* Converts scalar expressions of PostgreSQL's parse tree to native expressions. An expression without a native
+ * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
+ * recursion depth is bounded by the check that runs before the parser (scan_guard.c). */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
@@ -42,6 +42,7 @@ static uint8_t string_flags(const struct kl_binder *b) {
     return b->narrow ? KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE : KL_VAL_UNKNOWN;
 }
 
+/* Binds a literal. A string literal stays untyped until its context determines the type. */
 static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, struct kl_expr **ret, struct kl_err *err) {
     if (c->isnull) {
         return kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), ret, err);
@@ -80,7 +81,8 @@ static enum kl_rc bind_param(
     unsigned i = (unsigned)p->number - 1;
     const struct kl_type *met =
         b->eb.inferred && !b->column_type && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
-    bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL; /* by an earlier use */
+    /* true if an earlier use has already determined the parameter's type */
+    bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL;
     return kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err);
 }
 
@@ -101,7 +103,7 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
     return kl_expr_slot(&b->eb, b->slot_of[place] - 1u, type, nullable, ret, err);
 }
 
-/* Is this qualifier (of one or two names) that of the relation in scope? */
+/* Returns true if the qualifier q, which consists of n names, refers to the relation in scope. */
 static bool names_relation(const struct kl_binder *b, const struct kl_slice *q, size_t n) {
     const struct kl_table *t = b->table;
     if (b->has_alias) {
@@ -147,7 +149,8 @@ enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *re
     return KL_OK;
 }
 
-/* In ON CONFLICT DO UPDATE. As in PostgreSQL, a bare name could be either row's. */
+/* Binds a reference to a column of EXCLUDED in ON CONFLICT DO UPDATE, and sets *ret_is if it is one. As in PostgreSQL,
+ * an unqualified column name is ambiguous there, because it could refer to either row. */
 static enum kl_rc bind_excluded(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, bool *ret_is, struct kl_err *err) {
     const PgQuery__Node *first = ref->n_fields > 0 ? ref->fields[0] : NULL,
@@ -177,6 +180,8 @@ static enum kl_rc bind_excluded(
     return kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err);
 }
 
+/* Binds a column reference through the binder's callbacks if they are set, and otherwise against EXCLUDED or the table
+ * in scope. */
 static enum kl_rc bind_column_ref(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     int col;
@@ -224,7 +229,7 @@ static struct kl_slice op_name(const PgQuery__AExpr *e) {
     return last && last->node_case == PG_QUERY__NODE__NODE_STRING ? kl_pg__slice(last->string->sval) : KL_S("");
 }
 
-/* json ?| ARRAY['a', 'b'], ?& likewise: the keys are arguments. */
+/* Binds json ?| ARRAY['a', 'b'] or json ?& ARRAY['a', 'b'] as a call that takes the keys as separate arguments. */
 static enum kl_rc bind_keys(
     struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr *json, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__AArrayExpr *keys = e->rexpr->a_array_expr;
@@ -294,6 +299,7 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
 
+/* Binds a unary or binary operator. Row comparisons, JSON operators with key arrays, and @@ are handled separately. */
 static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *l = NULL, *r;
     enum kl_expr_opcode op = kl_expr__opcode(op_name(e));
@@ -351,7 +357,8 @@ PgQuery__AExprKind kl_sql__kind_of(const char *op) {
 
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err);
 
-/* x LIKE ANY (ARRAY[a, b]) is x LIKE a OR x LIKE b. */
+/* Expands ANY or ALL over an array constructor into OR or AND. For example, x LIKE ANY (ARRAY[a, b]) becomes x LIKE a
+ * OR x LIKE b. */
 static enum kl_rc bind_each(
     struct kl_binder *b, const PgQuery__AExpr *e, bool all, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__AArrayExpr *a = e->rexpr->a_array_expr;
@@ -371,7 +378,8 @@ static enum kl_rc bind_each(
                                     kl_sql__at(b, e->location), ret, err);
 }
 
-/* x = ANY($1), x <> ALL($1::int[]). A subscription is found by the values of a literal, so it has to see them. */
+/* Binds x = ANY($1) or x <> ALL($1::int[]). In a live query, a literal that was turned into a parameter is not
+ * supported, because the subscription is indexed by the literal's individual values. */
 static enum kl_rc bind_array_param(struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *param,
     struct kl_type element, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *value, *array;
@@ -391,7 +399,8 @@ static enum kl_rc bind_array_param(struct kl_binder *b, const PgQuery__AExpr *e,
     return kl_slice_eq_str(op_name(e), "=") ? KL_OK : kl_expr_logic(&b->eb, KL_EXPR_NOT, ret, 1, 0, ret, err);
 }
 
-/* x = ANY('{1,2}'), '{1,2}'::int[] too, is x IN ('1', '2'). */
+/* Binds x = ANY('{1,2}') or x = ANY('{1,2}'::int[]) as x IN ('1', '2'). An array parameter is passed on to
+ * bind_array_param. */
 static enum kl_rc bind_array_text(
     struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *r, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__TypeCast *cast = r->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? r->type_cast : NULL;
@@ -426,7 +435,8 @@ static enum kl_rc bind_array_text(
     return kl_expr_in(&b->eb, !kl_slice_eq_str(op_name(e), "="), arg, list, a.n, at, ret, err);
 }
 
-/* x = ANY(ARRAY[..]) is x IN (..); x <> ALL(ARRAY[..]) is x NOT IN (..). */
+/* Binds ANY or ALL over an array. x = ANY(ARRAY[..]) becomes x IN (..), and x <> ALL(ARRAY[..]) becomes x NOT IN
+ * (..). */
 static enum kl_rc bind_any(
     struct kl_binder *b, const PgQuery__AExpr *e, bool all, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__Node *r = e->rexpr;
@@ -450,7 +460,7 @@ static enum kl_rc bind_like(
     struct kl_expr *arg, *pattern, *escape = NULL;
     const PgQuery__Node *p = e->rexpr;
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
-    /* LIKE p ESCAPE e arrives as pg_catalog.like_escape(p, e). */
+    /* The parser represents LIKE p ESCAPE e as LIKE pg_catalog.like_escape(p, e). */
     if (p && p->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && p->func_call->n_args == 2 &&
         kl_slice_eq_str(kl_sql__func_name(p->func_call), "like_escape")) {
         KL_TRY(kl_sql__bind_expr(b, p->func_call->args[1], &escape, err));
@@ -461,7 +471,8 @@ static enum kl_rc bind_like(
     return kl_expr_like(&b->eb, negate, fold, arg, pattern, escape, kl_sql__at(b, e->location), ret, err);
 }
 
-/* a SIMILAR TO p [ESCAPE e] arrives as a operator over pg_catalog.similar_to_escape(p[, e]). */
+/* Binds `a SIMILAR TO p [ESCAPE e]`, which the parser represents as an operator whose right operand is
+ * pg_catalog.similar_to_escape(p[, e]). */
 static enum kl_rc bind_similar(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__Node *p = e->rexpr;
     struct kl_expr *args[3];
@@ -480,6 +491,7 @@ static enum kl_rc bind_similar(struct kl_binder *b, const PgQuery__AExpr *e, str
     return KL_OK;
 }
 
+/* Binds [NOT] BETWEEN. The SYMMETRIC form tests the bounds in both orders. */
 static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, bool negate, bool symmetric,
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *arg, **range = NULL, *both[2];
@@ -498,8 +510,9 @@ static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, boo
     return kl_expr_logic(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, both, 2, at, ret, err);
 }
 
+/* Binds the two operands of IS [NOT] DISTINCT FROM or NULLIF. */
 static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **pair, struct kl_err *err) {
-    /* t IS DISTINCT FROM NULL asks whether a LEFT JOIN has found a row. */
+    /* For a whole row t, `t IS DISTINCT FROM NULL` tests whether a LEFT JOIN found a row. */
     bool of_row = b->scope && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF && kl_pg__is_null(e->rexpr) &&
                   e->lexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
     const struct kl_scope_item *row = of_row ? kl_scope__row(b->scope, e->lexpr->column_ref) : NULL;
@@ -512,6 +525,7 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
     return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
 }
 
+/* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *pair[2];
     int at = kl_sql__at(b, e->location);
@@ -576,6 +590,7 @@ static enum kl_rc bind_null_test(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);
 }
 
+/* Binds IS [NOT] TRUE, IS [NOT] FALSE or IS [NOT] UNKNOWN. */
 static enum kl_rc bind_boolean_test(
     struct kl_binder *b, const PgQuery__BooleanTest *t, struct kl_expr **ret, struct kl_err *err) {
     static const uint8_t tests[] = {
@@ -595,8 +610,8 @@ static enum kl_rc bind_boolean_test(
 }
 
 /* ---- casts and conditionals ---- */
-/* INTERVAL '5' DAY: the unit arrives as a bit mask beside the type. A single unit goes into the
- * text, as PostgreSQL reads it. */
+/* Binds the literal of INTERVAL '5' DAY. The parser passes the unit as a bit mask in the type modifier. A single unit
+ * is appended to the string, which matches PostgreSQL's interpretation; other forms are not supported. */
 static enum kl_rc interval_text(
     struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     static const struct {
@@ -625,6 +640,7 @@ static enum kl_rc interval_text(
     return unsupported(b, c->location, err, "this form of INTERVAL");
 }
 
+/* Binds CAST, :: or TRY_CAST. During type inference, only the target type is returned. */
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
@@ -655,6 +671,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
                                   : kl_expr_cast(&b->eb, arg, to, at, ret, err);
 }
 
+/* Binds a CASE expression in either its simple or its searched form. */
 static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *operand = NULL, *otherwise = NULL;
     struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
@@ -704,7 +721,7 @@ bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {
     return false;
 }
 
-/* True or false whatever it compares. */
+/* Returns true if the node has type boolean regardless of the types of its operands. */
 static bool is_predicate(const PgQuery__Node *n) {
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_BOOL_EXPR:
@@ -728,7 +745,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    if (b->column_type && n != b->examined && is_predicate(n)) { /* only the type is asked for */
+    if (b->column_type && n != b->examined && is_predicate(n)) { /* type inference does not need the operands */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);

@@ -1,22 +1,28 @@
-/* A SELECT and its FROM as a struct kl_query_block: tables, joins, derived tables, items of WITH and views.
+/* Converts a SELECT and its FROM clause to a struct kl_query_block. Handles tables, joins, derived tables, WITH items
+ * and views.
  *
- * Inner joins leave no trace but their conditions. RIGHT JOIN is LEFT JOIN with its sides changed, and a side that may
- * be filled with NULLs becomes one relation. A derived table, an item of WITH and a view are the same thing: a query,
- * bound where it is named. If it only joins, filters and computes, it is *flattened*: its relations and conditions
- * become those of the query around it, and its columns stand for their expressions. */
+ * An inner join contributes only its relations and conditions. RIGHT JOIN becomes LEFT JOIN with the sides swapped, and
+ * the nullable side of an outer join becomes a single relation. Derived tables, WITH items and views are treated alike,
+ * as a query that is bound wherever it is referenced. If that query only joins, filters and computes expressions, it is
+ * *flattened*: its relations and conditions are merged into the enclosing query, and references to its columns are
+ * replaced with their expressions. */
 #include "sql/bind/bind_item.h"
 #include "sql/exec/stages.h"
 
 #define NESTING_MAX 32
-#define STACK_BYTES (512 << 10) /* in use where a query begins: views and WITH nest deeper than any one text */
+/* maximum stack usage at the start of a query; views and WITH items can nest deeper than the limit for a single SQL
+ * text */
+#define STACK_BYTES (512 << 10)
 #define WITH_ITEMS_MAX 64
-#define SHARED_MAX 8      /* they may run one inside the other, though they were not bound so */
-#define FLAT_DEPTH_MAX 64 /* of an expression that takes the place of a column */
+/* maximum number of materialized WITH items; at run time they may nest, even if they were not nested during binding */
+#define SHARED_MAX 8
+#define FLAT_DEPTH_MAX 64 /* maximum depth of an expression that is substituted for a column reference */
 
 static enum kl_rc bind_scope(struct kl_select_scope *s);
 static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n);
 
-/* A scope inside `parent`, in which the names of `outer` and `withs` are in sight. */
+/* Creates the scope and query block for a SELECT that is nested in `parent`, and inherits the parent's WITH items.
+ * Column names that are not found in the new scope are looked up in `outer`. */
 static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope *parent,
     const struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
     struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
@@ -52,7 +58,7 @@ static bool is_window(const PgQuery__Node *n) {
     return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && n->func_call->over != NULL;
 }
 
-/* Whether the SELECT does more with its rows than to filter them and compute of each. */
+/* Returns true if the SELECT combines rows, by using GROUP BY, HAVING, DISTINCT, aggregates or window functions. */
 static bool gathers_rows(const PgQuery__SelectStmt *s) {
     bool does = s->n_group_clause > 0 || s->n_distinct_clause > 0 || s->having_clause != NULL;
     for (size_t i = 0; !does && i < s->n_target_list; i++) {
@@ -69,10 +75,13 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
     for (size_t i = 0; can && i < inner->select.n_output; i++) {
         can = inner->select.output[i]->depth <= FLAT_DEPTH_MAX;
     }
-    /* Its order reaches aggregates and the client, unless there is another one. */
+    /* The inner ORDER BY must still apply to the outer query's aggregates, and to its result unless that has its own
+     * order. */
     return can && (inner->select.n_order == 0 || ((is_alone || around->n_sort_clause > 0) && !gathers_rows(around)));
 }
 
+/* Adds a bound subquery to FROM. It is flattened into the enclosing query if possible, and otherwise becomes a
+ * relation. */
 static enum kl_rc add_query_item(
     const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
     struct kl_planner *p = inner->p;
@@ -97,7 +106,8 @@ static enum kl_rc bind_query_item(
     return add_query_item(to, inner, n);
 }
 
-/* Its names are those of its own namespace; what it reads is checked for, and read for, the caller. */
+/* Binds the parsed query of a view. Names are resolved in the view's namespace, but permissions and row visibility are
+ * those of the caller. */
 static enum kl_rc bind_view_text(
     const struct kl_from_side *to, const PgQuery__Node *text, const struct kl_from_naming *n) {
     struct kl_session session = *to->s->b.ctx->session;
@@ -110,7 +120,7 @@ static enum kl_rc bind_view_text(
     inner->withs = NULL;
     inner->b.ctx = &ctx;
     inner->b.n_types = 0;
-    inner->b.narrow = false; /* what fits through one door must not overflow through the other */
+    inner->b.narrow = false; /* a view that works over HTTP must not overflow over the PostgreSQL protocol */
     return bind_query_item(to, inner, n);
 }
 
@@ -124,7 +134,8 @@ static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_
     return rc;
 }
 
-/* Inside its own query it stands for one row of it: see exec/step_queries.c. */
+/* Binds the self-reference of a recursive WITH item, which represents one row of the item at a time (see
+ * exec/step_queries.c). */
 static enum kl_rc bind_itself(
     const struct kl_from_side *to, struct kl_scope_recursion *self, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
@@ -142,13 +153,16 @@ static enum kl_rc bind_itself(
     return kl_from__add_names(to->s, &item, n);
 }
 
-/* One that only joins and filters is better off with the conditions and indexes of each place that names it. */
+/* Returns true if a WITH item should be materialized. An item that only joins and filters is better inlined, so that
+ * each reference can use its own conditions and indexes. */
 static bool wants_sharing(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
     bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
     bool must = q->is_volatile || w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
     return must || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
 }
 
+/* Binds a reference to a WITH item. The item's query is either inlined, or materialized once and shared by all
+ * references. */
 static enum kl_rc bind_with_item(
     const struct kl_from_side *to, const struct kl_scope_with *w, const struct kl_from_naming *n) {
     struct kl_scope_recursion self = {0};
@@ -179,7 +193,8 @@ static enum kl_rc bind_with_item(
     return kl_from__add_shared(to, w->use, n);
 }
 
-/* Under RECURSIVE, later items are in sight too. */
+/* Returns true if `name` is a later item of the recursive WITH clause that is being bound. Under RECURSIVE, later items
+ * are visible too. */
 static bool names_later_item(const struct kl_scope_with *w, const char *name) {
     bool is_later = false, does = false;
     for (size_t i = 0; w->self != NULL && i < w->recursive->n_ctes; i++) {
@@ -190,6 +205,7 @@ static bool names_later_item(const struct kl_scope_with *w, const char *name) {
     return does;
 }
 
+/* Binds a name in FROM, which refers to a WITH item, a view or a table. WITH items take precedence. */
 static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeVar *v) {
     struct kl_select_scope *s = to->s;
     struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
@@ -218,7 +234,8 @@ struct arms {
 
 static bool is_union(const PgQuery__SelectStmt *s) { return s->op == PG_QUERY__SET_OPERATION__SETOP_UNION; }
 
-/* self: whose second arm it is, or NULL. */
+/* Binds one operand of a set operation and appends it to `a`. `self` is the recursive WITH item if this is its second
+ * operand, and otherwise NULL. */
 static enum kl_rc bind_arm(
     struct kl_select_scope *s, const PgQuery__SelectStmt *arm, struct kl_scope_recursion *self, struct arms *a) {
     PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)arm};
@@ -235,7 +252,8 @@ static enum kl_rc bind_arm(
     return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
 }
 
-/* UNION inside UNION, and UNION ALL inside either, only add arms. */
+/* Binds the operands of a set operation. A UNION inside a UNION, and a UNION ALL inside either kind, are flattened into
+ * one list of operands. */
 static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
     bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
     KL_TRY(depth < KL_ARMS_MAX && a->n < KL_ARMS_MAX ? KL_OK : kl_planner__decline(s->p, "so long a UNION"));
@@ -246,7 +264,8 @@ static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt
     return bind_arm(s, u, NULL, a);
 }
 
-/* Row by row gives what PostgreSQL gets level by level, as long as the second arm treats each row by itself. */
+/* Binds the two operands of a WITH item that may be recursive. The executor recurses row by row, which gives the same
+ * result as PostgreSQL's level-by-level evaluation only if the second operand processes each row independently. */
 static enum kl_rc bind_recursion(
     struct kl_select_scope *s, struct kl_scope_recursion *self, struct arms *a, struct kl_relation **ret) {
     const PgQuery__SelectStmt *u = s->stmt;
@@ -276,7 +295,8 @@ static bool is_bare_null(const struct arms *a, size_t arm, size_t c) {
            kl_expr__is_const(a->items[arm].columns[c].expr) && a->items[arm].columns[c].expr->value.null;
 }
 
-/* NULL has become a text by now. It gets the type of the first arm that has something else in column c. */
+/* Gives each bare NULL in column c the type of the first operand that has another value there. This is needed because
+ * binding has already typed such NULLs as TEXT. */
 static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
     size_t typed = 0;
     while (typed < a->n && is_bare_null(a, typed, c)) {
@@ -295,8 +315,8 @@ static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
     return KL_OK;
 }
 
-/* Column c gets one type in all arms; the first item then describes the union. A literal in quotes has become a text by
- * now, so texts meet nothing else. */
+/* Casts column c to a common type in all operands, after which the first item describes the result. Binding has already
+ * typed string literals as TEXT, so a TEXT column cannot be combined with another type. */
 static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, bool compares_nothing) {
     struct kl_scope_column *first = &a->items[0].columns[c];
     struct kl_expr *list[KL_ARMS_MAX];
@@ -322,6 +342,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
     return KL_OK;
 }
 
+/* Binds the scope's UNION, INTERSECT or EXCEPT, which may be recursive, and adds it as a single relation. */
 static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
     struct kl_planner *p = to->s->p;
     struct arms *a = KL_ARENA_NEW(&p->scratch, struct arms);
@@ -371,6 +392,8 @@ static enum kl_rc add_left_join(
     return kl_query__add(p, to->q, r, true);
 }
 
+/* Binds an inner, left or right join. The conditions of an inner join are added to WHERE, and the nullable side of an
+ * outer join becomes one relation. */
 static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinExpr *j) {
     struct kl_select_scope *s = to->s;
     bool is_left = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_LEFT;
@@ -395,6 +418,7 @@ static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinEx
     return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
 }
 
+/* Binds one FROM item: a name, a join, a subquery or a function. */
 static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n) {
     struct kl_select_scope *s = to->s, *inner;
     switch (n->node_case) {
@@ -414,7 +438,8 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
 
 /* ---- a SELECT ---- */
 
-/* ret: one for each item. Names are counted for the statement's own WITH alone, so that its text is walked once. */
+/* Makes the SELECT's WITH items visible, and returns an array with one usage record per item. References are counted
+ * only for the top-level WITH, so that the parse tree is traversed once. */
 static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use **ret) {
     const PgQuery__WithClause *with = s->stmt->with_clause;
     struct kl_scope_with_use *uses = *ret = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with_use, with->n_ctes);
@@ -440,7 +465,8 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
     return KL_OK;
 }
 
-/* An aggregate over columns of outer queries alone is one of theirs; LIMIT cannot depend on the rows it counts. */
+/* Rejects an aggregate that reads only columns of outer queries, because it belongs to the outer query. Also rejects a
+ * LIMIT or OFFSET that depends on this query's own rows. */
 static enum kl_rc check_levels(struct kl_select_scope *s) {
     const struct kl_select *sel = &s->query->select;
     struct kl_planner *p = s->p;
@@ -453,7 +479,8 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
     return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
 }
 
-/* Groups, windows and DISTINCT ON come before a function in the select list gives its rows. */
+/* Rejects a set-returning function in the select list together with grouping, windows or DISTINCT ON, because those
+ * must be applied before the function expands the rows. */
 static enum kl_rc check_set_call(struct kl_select_scope *s) {
     const struct kl_select *sel = &s->query->select;
     const struct kl_stages *stages = s->set_call != NULL ? sel->stages : NULL;
@@ -462,7 +489,8 @@ static enum kl_rc check_set_call(struct kl_select_scope *s) {
     return fits ? KL_OK : kl_planner__decline(s->p, "this function in the select list");
 }
 
-/* A set operation or VALUES is one relation, and the statement becomes SELECT [DISTINCT] * of it. */
+/* Binds a set operation or VALUES as a single relation, and replaces the scope's statement with SELECT [DISTINCT] *
+ * from that relation. */
 static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     static PgQuery__Node star = {.node_case = PG_QUERY__NODE__NODE_A_STAR}, *fields[] = {&star};
     static PgQuery__ColumnRef ref = {.n_fields = 1, .fields = fields, .location = -1};
@@ -497,6 +525,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     return KL_OK;
 }
 
+/* Binds all clauses of the scope's SELECT into its query block. */
 static enum kl_rc bind_scope(struct kl_select_scope *s) {
     const PgQuery__SelectStmt *stmt = s->stmt;
     struct kl_planner *p = s->p;
@@ -517,7 +546,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     s->b.where = stmt->where_clause;
     KL_TRY(stmt->where_clause != NULL ? p->bind_where(s, stmt->where_clause) : KL_OK);
     KL_TRY(kl_from__add_set_call(s));
-    struct kl_select inherited = q->select; /* the order of a derived table that was flattened */
+    struct kl_select inherited = q->select; /* holds the ORDER BY of a flattened derived table, if there is one */
     q->select = (struct kl_select){0};
     KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
     KL_TRY(check_set_call(s));

@@ -1,16 +1,16 @@
-/* Calls: scalar functions by name, and PostgreSQL's value functions without parentheses. */
+/* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/func/func.h"
 
-/* ---- whole rows and arrays as arguments of the functions that make JSON ---- */
+/* ---- whole rows and arrays as arguments of JSON constructors ---- */
 
 const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const PgQuery__Node *n) {
     bool may_be = b->scope != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
     return may_be ? kl_scope__row(b->scope, n->column_ref) : NULL;
 }
 
-/* A cast between an array and a text changes no value. */
+/* Converts an array to JSON by way of TEXT. The cast from an array to TEXT does not change the value. */
 static enum kl_rc array_as_json(struct kl_binder *b, struct kl_expr **e, struct kl_err *err) {
     KL_TRY(kl_expr_cast(&b->eb, *e, KL_TYPE(TEXT), 0, e, err));
     return kl_expr_cast(&b->eb, *e, kl_pg_type(KL_PG_JSON), 0, e, err);
@@ -23,7 +23,7 @@ enum kl_rc kl_sql__bind_array_to_json(
                                    : kl_fail(err, KL_E_UNSUPPORTED, "the function array_to_json() has no native form");
 }
 
-/* '{}', '{}'::int[] or ARRAY[]::int[] */
+/* Returns true for an empty array literal: '{}', '{}'::int[] or ARRAY[]::int[]. */
 static bool is_empty_array(const PgQuery__Node *n) {
     bool cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST && n->type_cast->type_name->n_array_bounds == 1;
     const PgQuery__Node *bare = cast ? n->type_cast->arg : n;
@@ -51,6 +51,8 @@ enum kl_rc kl_sql__bind_coalesce(
     return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, at, ret, err);
 }
 
+/* Builds a json_build_object call over n columns. If they exceed the argument limit, the two halves are built
+ * separately and concatenated. */
 static enum kl_rc object_of(
     struct kl_binder *b, const struct kl_scope_column *columns, size_t n, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[KL_FUNC_MAX_ARGS];
@@ -68,7 +70,8 @@ static enum kl_rc object_of(
     return kl_expr_call(&b->eb, KL_S("json_build_object"), args, 2 * n, 0, ret, err);
 }
 
-/* It has the columns that were declared. Where a LEFT JOIN has found no row it is NULL, not an object of NULLs. */
+/* Builds a JSON object from the declared columns of a row. If a LEFT JOIN found no row, the result is NULL rather than
+ * an object of NULLs. */
 static enum kl_rc row_as_json(
     struct kl_binder *b, const struct kl_scope_item *row, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr_when found;
@@ -77,7 +80,7 @@ static enum kl_rc row_as_json(
         n++;
     }
     KL_TRY(object_of(b, row->columns, n, ret, err));
-    (void)kl_sql__reads(b->scope->p, *ret); /* it counts with its size */
+    (void)kl_sql__reads(b->scope->p, *ret); /* called only to add the expression's size to the planner's work */
     KL_TRY(kl_planner__charge(b->scope->p, n));
     if (row->marker == NULL) {
         return KL_OK;
@@ -110,7 +113,7 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
 
 /* ---- calls ---- */
 
-/* As func.def says: what is stable there reads the session or the clock. */
+/* The flags are derived from func.def, in which a stable function reads either the session or the clock. */
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
     if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
@@ -131,7 +134,8 @@ uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     return uses;
 }
 
-/* nextval('name'::regclass), and its like: the functions here take the name itself. */
+/* Returns true for nextval, setval or currval with a 'name'::regclass argument. The native functions take the name
+ * without the cast. */
 static bool names_sequence(const PgQuery__FuncCall *f) {
     struct kl_slice name = kl_sql__func_name(f);
     if (f->n_args == 0 || f->args[0]->node_case != PG_QUERY__NODE__NODE_TYPE_CAST ||
@@ -142,7 +146,7 @@ static bool names_sequence(const PgQuery__FuncCall *f) {
     return strcmp(kl_pg__string(type->names[type->n_names - 1]), "regclass") == 0;
 }
 
-/* make_interval(days => 10): the other parts are 0. */
+/* In a call such as make_interval(days => 10), the omitted arguments default to 0. */
 enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena, int position, PgQuery__Node ***ret,
     size_t *ret_n, struct kl_err *err) {
     static const char *const names[] = {"years", "months", "weeks", "days", "hours", "mins", "secs"};
@@ -196,8 +200,8 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     return ok ? KL_OK : kl_fail_at(err, KL_E_UNSUPPORTED, position, "a named argument is not supported");
 }
 
-/* Functions that only DuckDB has, when only the type is asked for. KL_T_NULL:
- * that of what they choose from. */
+/* Infers the result type of an aggregate or window function for DuckDB, and returns false if it is unknown. In the
+ * table, KL_T_NULL means the type of the first argument, or of the WITHIN GROUP sort key. */
 static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name, struct kl_type *ret) {
     static const struct {
         const char *name;
@@ -233,7 +237,7 @@ static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl
     return false;
 }
 
-/* Whether the function makes JSON of its argument number i. */
+/* Returns true if the named function converts its argument i to JSON. */
 static bool takes_json(struct kl_slice name, size_t i) {
     static const char *const names[] = {
         "to_json", "to_jsonb", "json_build_array", "jsonb_build_array", "json_build_object", "jsonb_build_object"};
@@ -278,7 +282,8 @@ enum kl_rc kl_sql__bind_call(
     if (kl_slice_eq_str(name, "array_to_json") && f->n_args == 1) {
         return kl_sql__bind_array_to_json(b, f->args[0], ret, err);
     }
-    if (!kl_expr_has_function(name)) { /* maybe an aggregate: its arguments would be misread */
+    if (!kl_expr_has_function(name)) {
+        /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */
         kl_fail_at(err, KL_E_UNSUPPORTED, at, "the function %.*s() has no native form", KL_FMT(name));
         kl_err_hint(err, "It does not exist, or is for queries alone. There are no functions of your own: in a "
                          "policy, write the subquery in its place.");

@@ -1,8 +1,8 @@
-/* GROUP BY, HAVING and DISTINCT, and the place of windows among them.
+/* Binds GROUP BY, HAVING and DISTINCT, and integrates window functions with them.
  *
- * All clauses are bound against the rows of FROM, since a group is represented by its first row (exec/stages.h). What
- * follows GROUP BY is checked afterwards: it has to be the same for all rows of a group. A query that fails this check
- * is KL_E_UNSUPPORTED, and DuckDB says which column is wrong. */
+ * All clauses are bound against the rows of FROM, because a group is represented by its first row (exec/stages.h). A
+ * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
+ * group. A query that fails this check returns KL_E_UNSUPPORTED, and DuckDB reports the offending column. */
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
@@ -11,7 +11,7 @@ static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
 }
 
-/* ---- what is the same within a group ---- */
+/* ---- expressions that are constant within a group ---- */
 
 static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping *g, unsigned relation, int col) {
     for (size_t i = 0; i < g->n_keys; i++) {
@@ -25,7 +25,8 @@ static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping
     return false;
 }
 
-/* A primary key determines the other columns of its table. Those of outer queries are the same in all rows. */
+/* Returns true if a column is constant within a group, because GROUP BY includes its table's primary key or because it
+ * belongs to an outer query. */
 static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *slot) {
     int col;
     const struct kl_table *t = kl_sql__slot_column(b, slot->index, &col);
@@ -36,7 +37,8 @@ static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g
     return is || (b->scope != NULL && !kl_variable_is_of(slot->index, b->scope->own));
 }
 
-/* Whether e has one value for a group. after: its results count, and what is volatile is evaluated once a group. */
+/* Returns true if e has a single value per group. With `after`, e is evaluated after grouping, so aggregate results and
+ * volatile functions also have a single value. */
 static bool is_grouped(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *e, bool after) {
     if (e == NULL || !(e->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE))) {
         return true;
@@ -71,6 +73,7 @@ static bool is_grouped_window(const struct kl_binder *b, const struct kl_groupin
     return is;
 }
 
+/* Checks that HAVING, the outputs, ORDER BY, DISTINCT and the windows all have a single value per group. */
 static enum kl_rc check_groups(
     const struct kl_binder *b, const struct kl_select *sel, const struct kl_stages *s, struct kl_err *err) {
     bool ok = is_grouped(b, &s->groups, s->having, true);
@@ -91,7 +94,8 @@ static enum kl_rc check_groups(
 
 /* ---- keys ---- */
 
-/* The output column that a bare name stands for; NULL: none. *ret_twice: others have the name too. */
+/* Returns the output column that an unqualified name refers to, or NULL. Sets *ret_twice if a different output has the
+ * same name. */
 static const struct kl_expr *named_output(const struct kl_select *sel, const PgQuery__Node *n, bool *ret_twice) {
     bool bare = n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields == 1;
     const char *name = bare ? kl_pg__string(n->column_ref->fields[0]) : NULL;
@@ -106,7 +110,8 @@ static const struct kl_expr *named_output(const struct kl_select *sel, const PgQ
     return found;
 }
 
-/* A position, a name or an expression. In GROUP BY a name is first a column of FROM, else first an output column. */
+/* Binds a GROUP BY or DISTINCT ON key, which is a position, a name or an expression. In GROUP BY, a name refers to an
+ * input column before an output column; in DISTINCT ON, the reverse applies. */
 static enum kl_rc bind_key(struct kl_binder *b, const struct kl_select *sel, const PgQuery__Node *n, bool in_group_by,
     const struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *e;
@@ -128,7 +133,8 @@ static enum kl_rc bind_key(struct kl_binder *b, const struct kl_select *sel, con
     return KL_OK;
 }
 
-/* Keys are evaluated again for the row that stands for their group, so they have to come out the same. */
+/* Rejects embeddings and volatile expressions as keys, and aggregates in GROUP BY. Keys are reevaluated on the row that
+ * represents their group, so they must be deterministic. */
 static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, struct kl_err *err) {
     for (size_t i = 0; i < g->n_keys; i++) {
         const struct kl_expr *e = g->keys[i];
@@ -139,12 +145,14 @@ static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, stru
     return KL_OK;
 }
 
+/* Binds the keys of GROUP BY or, if in_group_by is false, of DISTINCT. */
 static enum kl_rc bind_keys(
     struct kl_binder *b, const struct kl_select *sel, bool in_group_by, struct kl_grouping *g, struct kl_err *err) {
     const PgQuery__SelectStmt *s = b->stages->select;
     PgQuery__Node *const *items = in_group_by ? s->group_clause : s->distinct_clause;
     size_t n = in_group_by ? s->n_group_clause : s->n_distinct_clause;
-    if (n == 1 && (items[0] == NULL || items[0]->node_case == PG_QUERY__NODE__NODE__NOT_SET)) { /* no ON */
+    if (n == 1 && (items[0] == NULL || items[0]->node_case == PG_QUERY__NODE__NODE__NOT_SET)) {
+        /* DISTINCT without ON */
         *g = (struct kl_grouping){.keys = sel->output, .n_keys = sel->n_output};
         count_grouped_order(b, sel, g);
         return g->n_order == sel->n_order ? check_keys(g, false, err) : not_native(err, "this ORDER BY with DISTINCT");
@@ -160,7 +168,8 @@ static enum kl_rc bind_keys(
 
 /* ---- windows ---- */
 
-/* The results of window functions follow those of the aggregates, whose number is known only now. */
+/* Assigns the final indexes to the window function results in e. They follow the aggregate results, whose number is
+ * known only after all clauses are bound. */
 static void place_results(const struct kl_expr *e, size_t n_aggs) {
     if (e->kind == KL_EXPR_KIND_RESULT && e->index >= 2 * KL_RESULTS_MAX) {
         ((struct kl_expr *)e)->index += (unsigned)n_aggs - 2 * KL_RESULTS_MAX;
@@ -170,7 +179,8 @@ static void place_results(const struct kl_expr *e, size_t n_aggs) {
     }
 }
 
-/* A window's expressions may be evaluated several times for a row. */
+/* Returns true if a window has a volatile expression. That is unsupported, because a window's expressions may be
+ * evaluated several times per row. */
 static bool is_volatile_window(const struct kl_window *w) {
     const struct kl_expr *parts[] = {w->call.arg, w->call.second, w->call.filter, w->distance};
     bool is = false;
@@ -181,6 +191,8 @@ static bool is_volatile_window(const struct kl_window *w) {
     return is;
 }
 
+/* Assigns each window its result index, and records whether its sort order matches the previous window or the start of
+ * ORDER BY. */
 static enum kl_rc finish_windows(
     struct kl_window *windows, const struct kl_stages *s, const struct kl_select *sel, struct kl_err *err) {
     for (size_t i = 0; i < s->n_windows; i++) {
@@ -202,10 +214,10 @@ static enum kl_rc finish_windows(
     return KL_OK;
 }
 
-/* ---- the whole ---- */
+/* ---- all stages ---- */
 
-/* Without ORDER BY, rows come in the order of the first window, as they do from PostgreSQL. Groups under a LIMIT come
- * in the order of their keys: pages then follow each other, and an index may spare reading all rows. */
+/* Adds a default order to a query without ORDER BY. Rows are sorted like the first window, as in PostgreSQL. With a
+ * LIMIT, groups are sorted by their keys, so that pagination is consistent and an index may avoid reading all rows. */
 static enum kl_rc default_order(
     struct kl_binder *b, const struct kl_stages *s, struct kl_select *sel, struct kl_err *err) {
     const struct kl_window *w = s->n_windows > 0 && s->windows[0].n_keys > 0 ? &s->windows[0] : NULL;
@@ -233,7 +245,7 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     for (size_t i = 0; s->n_group_clause == 0 && i < s->n_target_list; i++) {
         b->collect_aggs |= kl_sql__has_aggregate(s->target_list[i]->res_target->val);
     }
-    if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* `*` is without _seq */
+    if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* make `*` omit _seq and _deleted */
         struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
         KL_TRY(in != NULL ? KL_OK : kl_sql__no_room(err));
         *in = *b->in;
@@ -243,6 +255,7 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     return KL_OK;
 }
 
+/* Binds DISTINCT, HAVING and GROUP BY into *s, validates the grouping, and completes the order and the windows. */
 static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struct kl_stages *s, struct kl_err *err) {
     const PgQuery__SelectStmt *select = b->stages->select;
     for (size_t i = 0; i < sel->n_order; i++) {
@@ -277,7 +290,7 @@ enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struc
     b->collect_aggs = false;
     KL_TRY(bind_clauses(b, sel, &s, err));
     b->stages = NULL;
-    if (s.grouped && s.groups.n_keys == 0) { /* one row */
+    if (s.grouped && s.groups.n_keys == 0) { /* a single result row needs no sort or DISTINCT */
         sel->n_order = s.distinct.n_keys = s.distinct.n_order = 0;
     }
     sel->n_order_asked = sel->n_order;

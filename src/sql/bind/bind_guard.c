@@ -1,10 +1,11 @@
-/* The policies of a table as guards. They add up as in PostgreSQL: a row has to pass one permissive policy and all
- * restrictive ones, and USING stands in for a missing WITH CHECK. */
+/* Combines the policies of a table into a policy filter. As in PostgreSQL, a row must pass at least one permissive
+ * policy and all restrictive ones, and USING applies if a policy has no WITH CHECK. */
 #include "sql/bind/policy.h"
 #include "sql/plan/shape.h"
 
 #define ATTEMPTS 1000
 
+/* Parses and binds one USING or WITH CHECK expression. Aggregates and volatile functions are rejected. */
 static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
@@ -36,7 +37,7 @@ static void note_columns(const struct kl_expr *e, int16_t *cols, size_t *n) {
     }
 }
 
-/* g->test and g->cols, of its parts. */
+/* Combines the filter's parts into g->test, and lists the columns that they read in g->cols. */
 static enum kl_rc add_up(struct kl_guard *g, struct kl_expr_builder *eb, struct kl_err *err) {
     struct kl_expr *any[KL_POLICIES_MAX + 1], *all[KL_POLICIES_MAX + 2], *test;
     int16_t *cols = KL_ARENA_ARRAY(eb->arena, int16_t, g->table->n_cols);
@@ -54,7 +55,8 @@ static enum kl_rc add_up(struct kl_guard *g, struct kl_expr_builder *eb, struct 
     return KL_OK;
 }
 
-/* Until a policy for SELECT or ENABLE says otherwise, a PUBLIC table is read by everybody. */
+/* Returns true if all users may read the table. A PUBLIC table is readable until a SELECT policy or ENABLE ROW LEVEL
+ * SECURITY restricts it. */
 static bool is_open(const struct kl_table *t, unsigned command) {
     return command == KL_POLICY_SELECT && t->options.access == KL_ACCESS_PUBLIC &&
            t->options.row_security == KL_ROW_SECURITY_UNSAID;
@@ -83,7 +85,7 @@ enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan
             continue;
         }
         enum kl_rc rc = bind_text(&s, text, &test, err);
-        if (rc != KL_OK) { /* not KL_E_UNSUPPORTED, with which another executor would be tried */
+        if (rc != KL_OK) { /* Never return KL_E_UNSUPPORTED, which would make the caller try another executor. */
             kl_err_prefix(err, "policy \"%s\" of table %s", p->name, t->qualified.ptr);
             return rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
         }
@@ -95,11 +97,12 @@ enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan
     return KL_OK;
 }
 
-/* ---- one policy alone, for DDL ---- */
+/* ---- validating a single policy, for DDL ---- */
 
 static uint64_t mix(uint64_t hash, uint64_t value) { return (hash ^ value) * 0x9E3779B97F4A7C15u + 1; }
 
-/* Adds each column that e names by its id, and each table by its name: a restored one has another id. */
+/* Adds to the hash the ID of each column and the name of each table that e refers to. Tables are hashed by name because
+ * a restore changes their IDs. */
 static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const struct kl_table *t, const int16_t *slots,
     const struct kl_expr *e) {
     if (e == NULL) {
@@ -119,8 +122,8 @@ static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const stru
     return hash;
 }
 
-/* A JSON string has its quotes, so it is equal to no text: such a policy would silently let nothing through, or with <>
- * everything. PostgreSQL has no such operator. */
+/* Rejects a comparison of text with JSON, for which PostgreSQL has no operator either. A JSON string includes its
+ * quotes and never equals the text, so the policy would silently admit no rows, or all rows with <>. */
 static enum kl_rc refuse_text_beside_json(const struct kl_plan *plan, const struct kl_expr *e, struct kl_err *err) {
     if (e == NULL) {
         return KL_OK;
@@ -146,6 +149,8 @@ static enum kl_rc refuse_text_beside_json(const struct kl_plan *plan, const stru
     return KL_OK;
 }
 
+/* Binds both conditions of a policy into `plan`, hashes the names that they use, and checks that the caller may read
+ * the tables in their subqueries. */
 static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
     const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
     const char *texts[] = {p->using, p->check};
@@ -186,7 +191,8 @@ static const struct kl_table *find_read(const struct kl_cat *cat, const struct k
     struct kl_err ignored = {0};
     uint64_t names;
     const struct kl_table *found = NULL;
-    (void)check_policy(&ctx, plan, of, p, &names, &ignored); /* a broken one lets nothing through */
+    /* errors are ignored, because an invalid policy admits no rows */
+    (void)check_policy(&ctx, plan, of, p, &names, &ignored);
     for (size_t i = 0; found == NULL && i < plan->n_subqueries; i++) {
         found = matches(plan->subqueries[i]->table, t) ? plan->subqueries[i]->table : NULL;
     }

@@ -1,4 +1,5 @@
-/* The items of FROM that have no SELECT to bind: each becomes a relation, and names in its scope. */
+/* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
+ * scope. */
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
@@ -30,6 +31,7 @@ static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation
 
 /* ---- tables ---- */
 
+/* Binds the policy filter of a table relation, or reuses that of an earlier relation for the same table. */
 static enum kl_rc bind_guard(struct kl_planner *p, const struct kl_relation *r) {
     for (unsigned i = 0; i < r->number; i++) {
         if (p->relations[i]->table == r->table) {
@@ -170,13 +172,15 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
         return KL_OK;
     }
     struct kl_scope_item *item = &to->s->items[to->s->n_items - 1];
-    item->columns[1] = item->columns[0]; /* in the room of the number */
+    item->columns[1] = item->columns[0]; /* reuses the unused entry for the ordinality column */
     item->columns[1].shown.name = kl_slice_str(name);
     item->value = &item->columns[1];
     return KL_OK;
 }
 
-/* Not inside CASE, COALESCE or an aggregate, where it is an error. Members of objects would be records. */
+/* Returns the first set-returning call in an expression, or NULL. CASE, COALESCE and aggregates are not searched,
+ * because such a call is an error there. Functions over JSON object members are excluded, because they would return
+ * records. */
 static const PgQuery__Node *find_set_call(const PgQuery__Node *n) {
     const struct kl_list_function *fn = n != NULL ? kl_sql__list_function(n) : NULL;
     const PgQuery__Node *found = NULL;

@@ -1,42 +1,49 @@
-/* Adds the items of a FROM to a query and its scope: for bind_from.c. */
+/* Adds FROM items to a query block and to its name scope. Used by bind_from.c. */
 #ifndef KL_SQL_BIND_BIND_ITEM_H
 #define KL_SQL_BIND_BIND_ITEM_H
 
 #include "sql/bind/scope.h"
 
-/* Where an item of FROM goes. */
+/* The scope and query block to which a FROM item is added. */
 struct kl_from_side {
     struct kl_select_scope *s;
     struct kl_query_block *q;
-    bool is_optional; /* an outer join may fill it with NULLs */
+    bool is_optional; /* true if the item is on the nullable side of an outer join */
 };
 
-/* The names that an item of FROM gets. */
+/* The sources of a FROM item's name and column names. */
 struct kl_from_naming {
     const char *name;
     const PgQuery__Alias *alias;
-    const PgQuery__CommonTableExpr *with; /* or NULL */
-    const struct kl_table *view;          /* or NULL */
+    const PgQuery__CommonTableExpr *with; /* the WITH item that the name refers to, or NULL */
+    const struct kl_table *view;          /* the view that the name refers to, or NULL */
 };
 
+/* Applies the alias and the column lists in `n` to the item, and adds a copy of the item to the scope. */
 enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *item, const struct kl_from_naming *n);
+/* Adds a table as a new relation, binds its policy filter, and makes its columns visible in the scope. */
 enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t, const struct kl_from_naming *n);
-/* The names, types and expressions of its outputs. */
+/* Fills item->columns with the names, types and expressions of the outputs of the query in `inner`. */
 enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item *item);
-/* A view keeps its columns when a table under its * has got others. */
+/* Gives the item the column names of the view. Fails with KL_E_UNSUPPORTED if the query's columns do not match the
+ * view's, for example because a table under its * has changed. */
 enum kl_rc kl_from__name_as_view(
     const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item);
-/* The columns of the item become variables of r. */
+/* Adds r, a relation defined by a query, and replaces the item's column expressions with variables of r. */
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n);
-/* The rows of an item of WITH that runs once for all who name it. */
+/* Adds a relation that reads a materialized WITH item, which runs once for all references to it. */
 enum kl_rc kl_from__add_shared(
     const struct kl_from_side *to, const struct kl_scope_with_use *use, const struct kl_from_naming *n);
-/* names: of its first two columns, of which the last that is not NULL goes on; NULL: column1, column2 .. */
+/* Adds a relation for VALUES or a set-returning function. `names` holds the names of the first two columns, and the
+ * last non-NULL name is also used for further columns. If `names` is NULL, the columns are named column1, column2 and
+ * so on. `is_numbered` adds an ordinality column. */
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
     bool is_numbered, const struct kl_from_naming *n);
+/* Adds a set-returning function in FROM. Fails with KL_E_UNSUPPORTED if the function has no native implementation. */
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f);
-/* A function in the select list that gives rows is one more relation, without a name, after all others. */
+/* Adds the first set-returning function in the select list, if there is one, as an unnamed relation that is read after
+ * all others. */
 enum kl_rc kl_from__add_set_call(struct kl_select_scope *s);
 
 #endif

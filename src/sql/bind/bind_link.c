@@ -1,20 +1,21 @@
-/* Subqueries in expressions, and the statement that has them.
+/* Binds subqueries in expressions, and provides the entry point for statements with joins or subqueries.
  *
- * Most become a node that runs its query (struct kl_expr_query). IN and EXISTS that WHERE asks of every row, where NULL
- * is as good as false, have better forms:
+ * Most subqueries become a node that runs the query (struct kl_expr_query). An IN or EXISTS that is a top-level
+ * condition of WHERE, where NULL is equivalent to false, can be rewritten to a cheaper form:
  *
- *     x IN (SELECT y FROM t WHERE c)    EXISTS (SELECT FROM t WHERE c AND x = y), if an index has y; else a set
- *     EXISTS (SELECT FROM t WHERE c)    a join with t, if c names a unique key of it
+ *     x IN (SELECT y FROM t WHERE c)    EXISTS (SELECT FROM t WHERE c AND x = y) if y is indexed; otherwise a set
+ *     EXISTS (SELECT FROM t WHERE c)    a join with t, if c specifies a unique key of t
  *
- * Where only equalities tie the subquery to the outer rows it can also be turned round: its values, each once, are the
- * first relation, and the outer rows are looked up by them. join_order.c offers that as a start. */
+ * If the subquery is correlated only through equalities, the join can also be reversed: the subquery's distinct values
+ * become the first relation, and are used to look up the outer rows. join_order.c considers this as one of the join
+ * orders. */
 #include "sql/bind/scope.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
 
-#define KEYS_MAX 16 /* columns that are compared at once */
+#define KEYS_MAX 16 /* maximum number of columns that one subquery comparison can have */
 
-/* `(left..) op (a row of the query)`, or without them EXISTS or a value. */
+/* A bound subquery expression: `(left..) op (row of the query)`, or EXISTS or a scalar subquery if n_left is 0. */
 struct link {
     enum kl_expr_query_kind kind;
     struct kl_query_block *query;
@@ -23,9 +24,10 @@ struct link {
     struct kl_slice op;
 };
 
-/* ---- taking a subquery apart ---- */
+/* ---- binding a subquery ---- */
 
-/* Neither outputs nor order matter to EXISTS, and of LIMIT only whether it is 0. */
+/* Removes the outputs and ORDER BY from the query of an EXISTS, where they have no effect. LIMIT becomes a condition
+ * that tests whether it is 0. */
 static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *q) {
     struct kl_select *sel = &q->select;
     struct kl_expr *zero, *some;
@@ -51,6 +53,7 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
     return KL_OK;
 }
 
+/* Binds the left operands and the query of an ANY, ALL, EXISTS or scalar subquery into *l. */
 static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *from, struct link *l) {
     PgQuery__SubLinkType type = from->sub_link_type;
     bool is_any = type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, is_all = type == PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
@@ -73,6 +76,7 @@ static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *
     return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with so many columns");
 }
 
+/* Lays out the subquery's steps and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
 static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct kl_expr **ret) {
     struct kl_query_block q = *l->query;
     struct kl_laid_out made;
@@ -93,7 +97,7 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
     return kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err);
 }
 
-/* (a, b) < (SELECT x, y ..) is (a, b) < ((SELECT x ..), (SELECT y ..)), which an index can serve. */
+/* Binds (a, b) < (SELECT x, y ..) as (a, b) < ((SELECT x ..), (SELECT y ..)), which can use an index. */
 static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
     struct kl_planner *p = s->p;
     struct kl_expr *right[KEYS_MAX];
@@ -102,7 +106,8 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
     KL_TRY(take_apart(s, &as_any, &l));
     if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
-        return kl_planner__decline(p, "a row of a subquery with LIMIT"); /* of ties, each run might find another */
+        /* The query runs once per column, and each run might select a different row among ties. */
+        return kl_planner__decline(p, "a row of a subquery with LIMIT");
     }
     for (size_t i = 0; i < l.n_left; i++) {
         struct kl_query_block one = *l.query;
@@ -114,8 +119,8 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     return kl_expr_rows(p->eb, l.op, l.left, right, l.n_left, 0, ret, p->err);
 }
 
-/* ARRAY(query) is (SELECT array_agg(x) FROM (query) t(x)), but empty rather than NULL. Arrays are texts that no
- * function takes, so COALESCE sees it as a plain one. */
+/* Binds ARRAY(query) as (SELECT array_agg(x) FROM (query) t(x)), except that no rows produce an empty array instead of
+ * NULL. No function accepts an array, so the value is passed through COALESCE as plain TEXT. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
     struct kl_planner *p = s->p;
     PgQuery__SubLink as_value = *from;
@@ -160,7 +165,8 @@ static enum kl_rc bind_link(
 
 /* ---- IN and EXISTS as joins ---- */
 
-/* The query of the EXISTS that says what the IN does. */
+/* Builds the query of an EXISTS that is equivalent to an IN, by adding an equality between each left operand and its
+ * output column. */
 static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct kl_query_block **ret) {
     const struct kl_query_block *inner = l->query;
     struct kl_relation *r = NULL;
@@ -176,7 +182,8 @@ static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct
     return KL_OK;
 }
 
-/* Of `inner value = outer value`: the side of the inner one; else -1. */
+/* Returns the index of the inner operand if e has the form `inner value = outer value`, in either order. Otherwise
+ * returns -1. */
 static int inner_side(struct kl_planner *p, const struct kl_expr *e, kl_relation_set inner, kl_relation_set outer) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (!(kl_sql__reads(p, e->args[i]) & outer) && !(kl_sql__reads(p, e->args[!i]) & inner) &&
@@ -187,6 +194,8 @@ static int inner_side(struct kl_planner *p, const struct kl_expr *e, kl_relation
     return -1;
 }
 
+/* Completes a semi-join: turns `keys` into a relation of distinct rows, and adds an equality between each of its
+ * columns and the matching outer value. */
 static enum kl_rc add_ties(
     struct kl_planner *p, struct kl_query_block *keys, struct kl_expr **outer, struct kl_semi_join *j) {
     struct kl_relation *r;
@@ -205,7 +214,8 @@ static enum kl_rc add_ties(
     return KL_OK;
 }
 
-/* *ret stays NULL unless equalities are all that the query of an EXISTS says of the relations in `outer`. */
+/* Builds the semi-join that reads the query of an EXISTS before the relations in `outer`. *ret is unchanged unless the
+ * query refers to those relations through equalities only. */
 static enum kl_rc turn_round(
     struct kl_planner *p, const struct kl_query_block *exists, kl_relation_set outer, const struct kl_semi_join **ret) {
     struct kl_semi_join *j = KL_ARENA_NEW(&p->scratch, struct kl_semi_join);
@@ -238,7 +248,8 @@ static enum kl_rc turn_round(
     return add_ties(p, keys, values, j);
 }
 
-/* The best that one of its tables is reached by the conditions that read `outer`, and those beside them. */
+/* Returns true if the last n_equalities conditions of the query, which compare it with the outer row, allow an index
+ * lookup on one of its tables, either alone or together with the other conditions. */
 static bool has_index_for(struct kl_planner *p, const struct kl_query_block *exists, size_t n_ties) {
     struct kl_conditions ties = {exists->where.list + exists->where.n - n_ties, n_ties};
     struct kl_conditions others = {exists->where.list, exists->where.n - n_ties};
@@ -261,6 +272,8 @@ static bool can_join(const struct link *l) {
     return can;
 }
 
+/* Adds an IN or EXISTS condition of WHERE to the query. It becomes a join if it matches at most one row, and otherwise
+ * a subquery node with an optional reversed form. */
 static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLink *from) {
     struct kl_planner *p = s->p;
     struct kl_query_block *q = s->query;
@@ -288,6 +301,7 @@ static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLi
     return kl_conditions__append(p, &q->where, (struct kl_conditions){&c, 1});
 }
 
+/* Adds each AND operand of a WHERE clause to the query's conditions. IN and EXISTS are bound as semi-joins. */
 static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) {
     PgQuery__SubLink array;
     const PgQuery__SubLink *link = n->node_case == PG_QUERY__NODE__NODE_SUB_LINK ? n->sub_link : NULL;
@@ -309,16 +323,18 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 
 /* ---- the statement ---- */
 
+/* Binds the top-level query and lays it out as the plan. */
 static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    /* DuckDB may have to start over, and would move the counter again. */
+    /* If the query restarts on DuckDB, the sequence would advance a second time. */
     KL_TRY(p->uses & KL_USES_SEQUENCE ? kl_planner__decline(p, "a sequence in a join or subquery") : KL_OK);
     bool has_table = false;
     for (unsigned i = 0; i < p->n_relations; i++) {
         has_table |= p->relations[i]->table != NULL;
     }
-    /* A step keeps all of its rows. That pays where they are looked up in an index, not where they are just made. */
+    /* A step materializes all of its rows. For a series, that is worthwhile only if the rows are used for index lookups
+     * in a table. */
     KL_TRY(p->has_series && !has_table ? kl_planner__decline(p, "a series alone") : KL_OK);
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;

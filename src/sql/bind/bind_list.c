@@ -1,7 +1,8 @@
-/* Rows that the statement brings along: VALUES, unnest() of literals or parameters, generate_series(), the parts of
- * a JSON value.
+/* Binds relations whose rows come from the statement itself: VALUES, unnest() of literals or parameters,
+ * generate_series(), and the elements or members of a JSON value.
  *
- * Each is a query without FROM whose one row has all cells, arrays or bounds. Its step spreads that row out. */
+ * Each is a query without FROM whose single row holds all cells, arrays or bounds. The relation's step expands that row
+ * into many rows. */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/scope.h"
 
@@ -20,7 +21,7 @@ static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, s
     return sel->output != NULL && sel->cols != NULL && ret->types != NULL ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* The rows have one type. */
+/* Casts the n cells of column c to a common type, and stores them in the outputs of the list's query. */
 static enum kl_rc bind_column(
     struct kl_select_scope *s, struct kl_expr **cells, size_t n, size_t c, struct kl_list *l) {
     KL_TRY(kl_expr__unify(&s->b.eb, cells, n, "VALUES", 0, &l->types[c], s->p->err));
@@ -31,7 +32,8 @@ static enum kl_rc bind_column(
     return KL_OK;
 }
 
-/* items: the rows; or, with a width of 0, the cells of the only column. */
+/* Binds the cells of a list, column by column. `items` holds n rows or, if `width` is 0, the n cells of a single
+ * column. */
 static enum kl_rc bind_cells(
     struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
     struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
@@ -57,12 +59,13 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     return bind_cells(s, values->values_lists, values->n_values_lists, width, ret);
 }
 
-/* '{1,2}'::int[] or $1::int[]: the text, and the type of its elements. */
+/* Binds argument i of unnest(), which must have the form '{1,2}'::int[] or $1::int[]. The list stores the array as a
+ * string, along with its element type. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, size_t i, struct kl_list *l) {
     const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
     const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
     struct kl_expr *text;
-    /* DuckDB's printer tells clients the types of such parameters. */
+    /* If parameter types are being inferred, fall back to DuckDB, whose printer reports array types to the client. */
     if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->b.eb.inferred != NULL ||
         kl_sql__enum_of_type(&enums, cast->type_name) != NULL) {
         return kl_planner__decline(s->p, "this array");
@@ -89,7 +92,7 @@ static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall
     return KL_OK;
 }
 
-/* Of integers, or of points in time by an interval. */
+/* Binds generate_series() over integers, or over timestamps with an interval as the step. */
 static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
     struct kl_planner *p = s->p;
     struct kl_expr *args[3], *at, *step;
@@ -121,6 +124,7 @@ static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall
     return kl_expr_op(p->eb, KL_S("+"), at, step, 0, &ret->next, p->err);
 }
 
+/* Binds a function that returns the elements of a JSON array, or the keys or members of a JSON object. */
 static enum kl_rc bind_json(
     struct kl_select_scope *s, const PgQuery__FuncCall *f, const struct kl_list_function *fn, struct kl_list *ret) {
     struct kl_planner *p = s->p;
@@ -128,7 +132,8 @@ static enum kl_rc bind_json(
     struct kl_expr *json;
     KL_TRY(f->n_args == 1 ? new_list(p, 1, width, ret) : kl_planner__decline(p, "this call"));
     KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
-    /* DuckDB's printer tells clients the type of a bare parameter. */
+    /* If the type of an uncast parameter is being inferred, fall back to DuckDB, whose printer reports it to the
+     * client. */
     bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
     KL_TRY(fits && !kl_expr_volatile(json) ? KL_OK : kl_planner__decline(p, "this call"));
     KL_TRY(kl_expr__coerce(p->eb, json, KL_TYPE(JSON), 0, &json, p->err));
@@ -139,7 +144,7 @@ static enum kl_rc bind_json(
     return KL_OK;
 }
 
-/* ---- by name ---- */
+/* ---- lookup by function name ---- */
 
 const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n) {
     static const struct kl_list_function known[] = {

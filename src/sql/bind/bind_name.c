@@ -1,10 +1,10 @@
-/* Names: relations, columns, and what a result column is called. Names keep the spelling that they were given in
- * quotes, and are found in any. */
+/* Resolves relation and column names, and derives the names of result columns. A name that was created in quotes
+ * preserves its case, but lookups are case-insensitive. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
 
-#define MAX_DEPTH 512 /* of names inside names */
+#define MAX_DEPTH 512 /* maximum expression depth that is searched for a result column's name */
 
 /* ---- relations ---- */
 static struct kl_slice lower(struct kl_slice s, char *buf, size_t cap) {
@@ -16,7 +16,7 @@ static struct kl_slice lower(struct kl_slice s, char *buf, size_t cap) {
     return kl_slice(buf, n);
 }
 
-/* PostgreSQL's parser cuts identifiers after 63 bytes; a name here has up to 64. */
+/* PostgreSQL's parser truncates identifiers to 63 bytes, but a name in the catalog can have 64. */
 #define CUT_AT 63
 static bool same_cut(const char *stored, struct kl_slice written) {
     size_t n = strlen(stored);
@@ -45,7 +45,7 @@ static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_sli
            kl_cat_sequence(cat, ns, name, &t);
 }
 
-/* The first of the search path that has the name, else the session's. */
+/* Returns the first namespace in the search path that contains the name, or the session's namespace if none does. */
 static struct kl_slice along_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
     struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
     struct kl_search_path path;
@@ -77,7 +77,8 @@ struct kl_slice kl_sql_namespace_of(
     }
     ns = ns.len > 0 ? kl_cat_resolve_namespace(cat, ns) : along_path(cat, s, name);
     uint64_t number = kl_temporary_number(ns);
-    return number != 0 && number != own ? KL_S("pg_temp") : ns; /* no namespace has that name */
+    /* the temporary namespace of another connection maps to a name that never exists */
+    return number != 0 && number != own ? KL_S("pg_temp") : ns;
 }
 
 bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written) {
@@ -85,7 +86,8 @@ bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table
         kl_slice_str(t->ns));
 }
 
-/* Of a name without a namespace, or with PostgreSQL's "public": it may be in another one. */
+/* Adds a hint if another namespace has a table with this name that the caller may query. Used for names that are
+ * unqualified or use PostgreSQL's "public". */
 static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
@@ -100,7 +102,8 @@ static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, s
 }
 
 static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
-    size_t best = KL_MIN(KL_MAX(name.len / 3, (size_t)1) + 1, name.len); /* every letter is like every other */
+    /* capped at the name's length, because any two single letters would count as similar */
+    size_t best = KL_MIN(KL_MAX(name.len / 3, (size_t)1) + 1, name.len);
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
         if (!kl_slice_ieq_str(ns, t->ns) || !kl_auth_may_query(ctx->session, t)) {
@@ -136,7 +139,7 @@ enum kl_rc kl_sql__find_table(
     struct kl_table *t = lookup(ctx->cat, ns, name->name);
     if (!t && kl_slice_ieq_str(name->name, "pg_policies") &&
         (name->ns.len == 0 || kl_slice_ieq_str(ns, "pg_catalog"))) {
-        t = lookup(ctx->cat, KL_S("system"), name->name); /* where PostgreSQL's users look for it */
+        t = lookup(ctx->cat, KL_S("system"), name->name); /* PostgreSQL users expect pg_policies to be in pg_catalog */
     }
     if (!t) {
         return fail_no_table(ctx, name, ns, err);
@@ -154,6 +157,7 @@ enum kl_rc kl_sql__visible_table(
     return fail_no_table(ctx, name, kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name), err);
 }
 
+/* Checks that the role may subscribe to a table. System tables never support live queries. */
 static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
     if (kl_auth_may_read(role, t, err) == KL_OK) {
         return t->type != KL_TABLE_SYSTEM ? KL_OK
@@ -173,10 +177,10 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
             KL_FMT(t->qualified), kl_access_name(t->options.access),
             kl_table_is_for_admins(t) ? "" : " It is closed to users until a policy is in force: CREATE POLICY.");
     }
-    return KL_E_PERMISSION_DENIED; /* the reason is in err */
+    return KL_E_PERMISSION_DENIED; /* kl_auth_may_read has already set the message */
 }
 
-/* Rows of an earlier step with this name, or NULL. */
+/* Returns the table that holds the result rows of an earlier step with this name, or NULL. */
 static struct kl_table *find_given(const struct kl_sql_ctx *ctx, struct kl_slice name) {
     for (size_t i = ctx->n_given; i > 0; i--) {
         if (kl_slice_ieq(ctx->given[i - 1].name, name)) {
@@ -186,8 +190,9 @@ static struct kl_table *find_given(const struct kl_sql_ctx *ctx, struct kl_slice
     return NULL;
 }
 
-/* A relation of PostgreSQL's, or NULL. A table of the session's namespace hides one of pg_catalog. Over HTTP
- * information_schema and pg_policies are those of system_tables.def. */
+/* Returns the PostgreSQL catalog relation with this name, or NULL. A table in the session's namespace hides a
+ * pg_catalog relation of the same name. Over HTTP, information_schema and pg_policies come from system_tables.def
+ * instead. */
 static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const struct kl_rel_name *name) {
     bool own = kl_slice_ieq_str(name->ns, "information_schema") || kl_slice_ieq_str(name->name, "pg_policies");
     if (own && ctx->session->connection == NULL) {
@@ -210,7 +215,7 @@ enum kl_rc kl_sql__readable_table(
     *ret = find_pg_relation(ctx, name);
     KL_TRY(*ret ? KL_OK : kl_sql__find_table(ctx, name, ret, err));
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
-        return KL_OK; /* the statement's own, or its policies decide row by row */
+        return KL_OK; /* the table is private to the statement, or its policies control access per row */
     }
     enum kl_role role = kl_auth_role_at(ctx->session, *ret);
     return ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err);
@@ -270,7 +275,8 @@ enum kl_rc kl_sql__no_column(
         kl_fail_at(err, KL_E_EXEC, position, "column \"%.*s\" does not exist", KL_FMT(name));
     }
     if (near && err) {
-        struct kl_slice of = qualifier.len > 0 ? qualifier : kl_slice_str(t->name); /* an alias hides the name */
+        /* reuse the qualifier, because an alias hides the table's name */
+        struct kl_slice of = qualifier.len > 0 ? qualifier : kl_slice_str(t->name);
         kl_err_hint(err, "Perhaps you meant to reference the column \"%.*s.%s\".", KL_FMT(of), near);
     }
     return KL_E_EXEC;
@@ -300,6 +306,8 @@ static const char *value_function_name(const PgQuery__SQLValueFunction *f) {
 
 static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth);
 
+/* Returns the result column name for a subquery expression, or NULL. A scalar subquery is named after its first output
+ * column. */
 static const char *sub_link_name(const PgQuery__SubLink *s, unsigned depth) {
     switch (s->sub_link_type) {
     case PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK:
@@ -336,12 +344,13 @@ static const char *last_string(PgQuery__Node *const *items, size_t n) {
     return NULL;
 }
 
-/* strength: 0 no name, 1 a weak one (of a type or of CASE), 2 a good one. */
+/* Returns the name that an expression gives to its result column, or NULL. *strength is set to 0 for no name, 1 for a
+ * fallback name (a type name or "case"), and 2 for a proper name. */
 static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth) {
     const char *name = NULL;
     *strength = 2;
     if (depth > MAX_DEPTH) {
-        n = NULL; /* too deep to be planned anyway */
+        n = NULL; /* an expression this deep cannot be planned anyway */
     }
     switch (n ? n->node_case : PG_QUERY__NODE__NODE__NOT_SET) {
     case PG_QUERY__NODE__NODE_COLUMN_REF:
@@ -352,7 +361,8 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
         return name ? name : name_of(n->a_indirection->arg, strength, depth + 1);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
         if (n->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(n->func_call), KL_COMMITTED_SEQ)) {
-            return name_of(n->func_call->args[0], strength, depth + 1); /* the statement did not write this call */
+            /* skip the internal check, which is not part of the client's statement */
+            return name_of(n->func_call->args[0], strength, depth + 1);
         }
         name = last_string(n->func_call->funcname, n->func_call->n_funcname);
         break;

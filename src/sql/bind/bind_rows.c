@@ -1,5 +1,5 @@
-/* Comparisons of rows, (a, b) < (c, d) and (a, b) IN ((1, 2), (3, 4)), pair by pair. A row inside a row is
- * compared as a whole, its NULLs being values: that is DuckDB's. */
+/* Binds row comparisons such as (a, b) < (c, d) and (a, b) IN ((1, 2), (3, 4)), field by field. Nested rows are left to
+ * DuckDB, because they are compared as a whole, with NULLs treated as ordinary values. */
 #include "sql/bind/binder.h"
 
 bool kl_sql__is_row(const PgQuery__Node *n) { return n && n->node_case == PG_QUERY__NODE__NODE_ROW_EXPR; }

@@ -1,5 +1,6 @@
-/* RANK() and HIGHLIGHT(x) go by the search that found the row: the first `text @@ query` of WHERE that every row has to
- * meet. They become rank(text, query) and highlight(x, query), for both executors. */
+/* RANK() and HIGHLIGHT(x) refer to the text search that found the row, which is the first `text @@ query` among the
+ * top-level AND operands of WHERE. For both executors, they are rewritten to rank(text, query) and highlight(x,
+ * query). */
 #include "sql/bind/binder.h"
 
 static const PgQuery__AExpr *search_of(const PgQuery__Node *where) {

@@ -1,8 +1,9 @@
-/* SELECT of one table or none for the native executor, and the clauses behind WHERE for those with joins or subqueries
- * too (query.h). What has no native form is KL_E_UNSUPPORTED and goes to DuckDB.
+/* Binds a SELECT from at most one table for the native executor. Queries with joins or subqueries (query.h) also use
+ * this file for the select list and the clauses after WHERE. A construct without a native implementation fails with
+ * KL_E_UNSUPPORTED, and the statement falls back to DuckDB.
  *
- * Without ORDER BY rows come in primary key order where the table has one: clients page through
- * tables without asking for an order, and get the same answer whatever executor runs it. */
+ * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
+ * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
@@ -38,6 +39,7 @@ static size_t star_width(const struct kl_binder *b) {
     return b->table->n_cols + (declared ? 0 : 2);
 }
 
+/* Counts the result columns of a select list after expanding every *. */
 static enum kl_rc count_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, size_t *ret, struct kl_err *err) {
     size_t n = 0;
@@ -64,15 +66,16 @@ static enum kl_rc count_outputs(
     return KL_OK;
 }
 
+/* Appends one result column. `from` is the table column that it returns unchanged, or KL_COL_NONE. */
 static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct kl_sink_col col, int from,
     struct kl_expr *e, struct kl_err *err) {
     if (kl_expr_type(e).id == KL_T_NULL && kl_pg_is_array(kl_expr_type(e))) {
         return not_native(err, "an array");
     }
-    if (kl_expr_type(e).id == KL_T_NULL) { /* an untyped literal is text in a result */
+    if (kl_expr_type(e).id == KL_T_NULL) { /* an untyped literal is returned as TEXT */
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }
-    col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is shown as it was declared */
+    col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is reported with its declared type */
     if (e->kind == KL_EXPR_KIND_QUERY && e->query->kind == KL_QUERY_VALUE) {
         col.type = e->query->select->cols[0].type;
     }
@@ -83,7 +86,8 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     return KL_OK;
 }
 
-/* name: empty for its own. After an outer join nothing is promised of NULLs or keys. */
+/* Appends a column of the scope as a result column. If `name` is empty, the column's own name is used. The NOT NULL and
+ * key flags are cleared if the query has an outer join. */
 static enum kl_rc add_scope_column(
     struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
     struct kl_sink_col col = c->shown;
@@ -105,9 +109,11 @@ static enum kl_rc add_scope_star(
     return KL_OK;
 }
 
+/* Expands * or t.* to the columns of the single table in scope. */
 static enum kl_rc add_star(
     struct kl_binder *b, struct kl_outputs *o, const PgQuery__ColumnRef *ref, struct kl_err *err) {
-    if (ref->n_fields > 1) { /* t.*: is it ours? Asked as for a column that is surely there. */
+    if (ref->n_fields > 1) {
+        /* Validate the qualifier of t.* by binding a reference to a column that is known to exist. */
         PgQuery__String name = PG_QUERY__STRING__INIT;
         PgQuery__Node last = PG_QUERY__NODE__INIT, *fields[4];
         PgQuery__ColumnRef as_column = *ref;
@@ -192,7 +198,7 @@ static enum kl_rc by_position(struct kl_binder *b, const PgQuery__AConst *c, con
     return KL_OK;
 }
 
-/* An output column of that name; *ret NULL when there is none. */
+/* Finds the output column that an unqualified ORDER BY name refers to. Sets *ret to NULL if there is none. */
 static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, const struct kl_outputs *o,
     const struct kl_expr **ret, struct kl_err *err) {
     *ret = NULL;
@@ -205,7 +211,8 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
         if (!kl_slice_eq(o->cols[i].name, name)) {
             continue;
         }
-        bool is_same = *ret == o->exprs[i] || (first != KL_COL_NONE && o->from[i] == first); /* one column twice */
+        /* selecting the same column twice is not ambiguous */
+        bool is_same = *ret == o->exprs[i] || (first != KL_COL_NONE && o->from[i] == first);
         if (*ret && !is_same) {
             return kl_fail_at(
                 err, KL_E_EXEC, kl_sql__at(b, ref->location), "ORDER BY \"%.*s\" is ambiguous", KL_FMT(name));
@@ -216,6 +223,7 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
     return KL_OK;
 }
 
+/* Binds one ORDER BY item, which is an output position, an output name or an expression. */
 static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
     const struct kl_outputs *o, struct kl_order_key *ret, struct kl_err *err) {
     const PgQuery__Node *n = sort->node;
@@ -251,6 +259,8 @@ static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, 
     return KL_OK;
 }
 
+/* Orders the query by the primary key. Does nothing for STREAM tables, system tables and tables without a primary
+ * key. */
 static enum kl_rc key_order(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     const struct kl_table *t = b->table;
     if (!t || t->n_pk == 0 || t->type == KL_TABLE_STREAM || t->type == KL_TABLE_SYSTEM) {
@@ -273,7 +283,7 @@ static enum kl_rc bind_count(
     struct kl_binder *b, const PgQuery__Node *n, const char *what, const struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *e;
     if (!n || (n->node_case == PG_QUERY__NODE__NODE_A_CONST && n->a_const->isnull)) {
-        return KL_OK; /* LIMIT ALL too */
+        return KL_OK; /* no limit; the parser also represents LIMIT ALL as NULL */
     }
     b->no_columns = what;
     enum kl_rc rc = kl_sql__bind_expr(b, n, &e, err);
@@ -286,6 +296,8 @@ static enum kl_rc bind_count(
     return KL_OK;
 }
 
+/* Brings the single table in FROM into scope, if there is one. Views and pg_catalog relations fail with
+ * KL_E_UNSUPPORTED. */
 static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     if (s->n_from_clause == 0) {
         return KL_OK;
@@ -303,6 +315,8 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     return kl_sql__binder_scope(b, t, v->alias, false, err);
 }
 
+/* Assigns slots to the columns in an expression, including those inside operators and calls. Errors are ignored here
+ * and reported when the expression is bound. */
 static void meet_columns(struct kl_binder *b, const PgQuery__Node *n) {
     int col;
     struct kl_expr *e;
@@ -351,7 +365,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         .n_aggs = sel->stages ? 0 : sel->n_aggs,
         .arena = b->eb.arena,
     };
-    if (!b->tombstones) { /* entries name live rows only */
+    if (!b->tombstones) { /* key and index entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
         KL_TRY(sel->stages == NULL ? kl_sql__choose_nearest(&in, NULL, &b->plan->access, err) : KL_OK);
     }
@@ -385,6 +399,7 @@ enum kl_rc kl_sql__bind_results(
     return bind_count(b, s->limit_offset, "OFFSET", &sel->offset, err);
 }
 
+/* Binds WHERE, the result clauses and the policy filter of a single-table SELECT, and chooses its access path. */
 static enum kl_rc bind_body(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err) {
     b->where = s->where_clause;

@@ -1,6 +1,6 @@
-/* Which columns a * stands for where its rows do not go straight to a client, by name, over tables,
- * views, joins, subqueries and common table expressions. Only names: whether they are there and what
- * they are is left to the binder. The walk is bounded in depth and in steps. */
+/* Expands * to column names in queries whose rows are not sent directly to a client. The expansion follows tables,
+ * views, joins, subqueries and common table expressions. It produces only names; the binder later checks them and
+ * determines their types. The traversal is limited in depth and in total steps. */
 #include "sql/bind/binder.h"
 
 #define MAX_NESTING 32
@@ -10,6 +10,7 @@ static enum kl_rc unknown_columns(struct kl_err *err) {
     return kl_fail(err, KL_E_UNSUPPORTED, "* over this is not supported here: name the columns");
 }
 
+/* Appends a column name to the list, which grows up to MAX_COLUMNS. The strings are not copied. */
 static enum kl_rc add_column(
     struct kl_binder *b, struct kl_columns *c, const char *rel, const char *name, struct kl_err *err) {
     if (c->n == c->cap) {
@@ -31,7 +32,6 @@ static enum kl_rc add_column(
 static enum kl_rc item_columns(
     struct kl_binder *b, const struct kl_withs *w, const PgQuery__Node *n, struct kl_columns *out, struct kl_err *err);
 
-/* The columns that `*` or `rel.*` stands for. */
 enum kl_rc kl_sql__star_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
     const PgQuery__ColumnRef *star, struct kl_columns *out, struct kl_err *err) {
     struct kl_columns all = {0};
@@ -59,7 +59,7 @@ enum kl_rc kl_sql__star_columns(struct kl_binder *b, const struct kl_withs *w, c
     return out->n > before ? KL_OK : unknown_columns(err);
 }
 
-/* The output columns of a query, all known as `rel`. */
+/* Appends the output columns of a query to `out`, each qualified with `rel`. */
 static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *outer, const PgQuery__SelectStmt *s,
     const char *rel, struct kl_columns *out, struct kl_err *err) {
     struct kl_withs w = {.outer = outer,
@@ -70,7 +70,8 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
     if (w.depth > MAX_NESTING) {
         return unknown_columns(err);
     }
-    while (s->op > PG_QUERY__SET_OPERATION__SETOP_NONE && s->larg) { /* the first one names them */
+    while (s->op > PG_QUERY__SET_OPERATION__SETOP_NONE && s->larg) {
+        /* the leftmost operand of a set operation determines the column names */
         s = s->larg;
         if (s->with_clause) {
             return query_columns(b, &w, s, rel, out, err);
@@ -102,7 +103,7 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
     return KL_OK;
 }
 
-/* Gives the columns from `from` on the names of a column list. */
+/* Renames the columns of `out` that start at index `from`, according to a list of column aliases. */
 static enum kl_rc rename_columns(
     PgQuery__Node *const *names, size_t n, size_t from, struct kl_columns *out, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
@@ -114,7 +115,8 @@ static enum kl_rc rename_columns(
     return KL_OK;
 }
 
-/* A common table expression of that name; *ret_w: what its query sees. */
+/* Returns the common table expression with this name, or NULL. *ret_w receives the WITH items that are visible inside
+ * its query. */
 static const PgQuery__CommonTableExpr *find_cte(const struct kl_withs *w, const char *name, struct kl_withs *ret_w) {
     for (; w; w = w->outer) {
         for (size_t i = w->n_seen; w->with && i > 0; i--) {
@@ -129,6 +131,7 @@ static const PgQuery__CommonTableExpr *find_cte(const struct kl_withs *w, const 
     return NULL;
 }
 
+/* Appends the columns of a common table expression, table or view, and applies any column aliases. */
 static enum kl_rc relation_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__RangeVar *v,
     struct kl_columns *out, struct kl_err *err) {
     struct kl_withs inner;
@@ -162,7 +165,8 @@ static bool has(const struct kl_columns *c, const char *name) {
     return false;
 }
 
-/* What USING names, or both sides of a NATURAL join have, comes once and first. */
+/* Appends the columns of a join. Columns that are listed in USING, or that both sides of a NATURAL join have, come
+ * first and appear once. */
 static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__JoinExpr *j,
     struct kl_columns *out, struct kl_err *err) {
     struct kl_columns sides[2] = {0}, merged = {0};
@@ -193,6 +197,8 @@ static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, co
     return KL_OK;
 }
 
+/* Appends the columns of one FROM item. Sets b->any_width and fails if the item is a function whose columns only DuckDB
+ * can determine. */
 static enum kl_rc item_columns(
     struct kl_binder *b, const struct kl_withs *w, const PgQuery__Node *n, struct kl_columns *out, struct kl_err *err) {
     struct kl_withs deeper = *w;

@@ -1,10 +1,10 @@
-/* Expressions that the catalog keeps as text: conditions of CHECK constraints over a table's columns,
- * and DEFAULTs. They are SQL as it was written, so every plan that writes binds them anew; DDL binds
- * them first, which decides whether they may be there at all. */
+/* Binds expressions that the catalog stores as text: CHECK conditions over a table's columns, and DEFAULT expressions.
+ * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
+ * decide whether they are valid. */
 #include "sql/bind/binder.h"
 
-/* `SELECT (condition)` and nothing else: what the text brings along must stay inside the brackets.
- */
+/* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
+ * text from escaping the parentheses. */
 static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
     const PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     if (!n || n->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
@@ -19,7 +19,8 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
     return out && !(out->name && out->name[0]) && out->n_indirection == 0 ? out->val : NULL;
 }
 
-/* ret_uses: enum kl_plan_uses. */
+/* Binds a parsed CHECK condition in which slot i is column i. Aggregates, system columns and volatile functions are
+ * rejected. *ret_uses receives the enum kl_plan_uses flags. */
 static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, struct kl_arena *arena,
     struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
     struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
@@ -52,7 +53,8 @@ static enum kl_rc as_select(struct kl_slice expr, struct kl_arena *arena, char *
     char *plain;
     KL_TRY(kl_sql__check_text(expr, err));
     KL_TRY(kl_sql__plain_text(expr, arena, &plain, err));
-    *ret = kl_arena_printf(arena, "SELECT (%s\n)", plain); /* it may end in a comment */
+    /* the newline terminates a trailing comment in the expression */
+    *ret = kl_arena_printf(arena, "SELECT (%s\n)", plain);
     return *ret ? KL_OK : kl_sql__no_room(err);
 }
 

@@ -1,17 +1,18 @@
-/* Subqueries inside the conditions of policies, as struct kl_subquery.
+/* Binds the subqueries in policy conditions as struct kl_subquery.
  *
- * Every form becomes EXISTS, count(*) or a single value, over one table:
+ * Every supported form is rewritten to EXISTS, count(*) or a scalar subquery over one table:
  *
- *     x IN (SELECT y FROM t WHERE c)      EXISTS (SELECT FROM t WHERE c AND x = y); where NULL is not as good as
- *                                         false, a second one asks whether some x = y is NULL. Likewise ANY and ALL
+ *     x IN (SELECT y FROM t WHERE c)      EXISTS (SELECT FROM t WHERE c AND x = y). If NULL differs from false, a
+ *                                         second EXISTS tests whether any x = y is NULL. ANY and ALL are similar.
  *     EXISTS (SELECT FROM a, b WHERE c)   EXISTS (SELECT FROM a WHERE c1 AND EXISTS (SELECT FROM b WHERE c2))
  *     (SELECT x)                          x
  *     x = ANY (ARRAY(SELECT ..))          x = ANY (SELECT ..)
  *
- * x IN (SELECT jsonb_array_elements_text(j)), the way to ask a list among the claims, becomes a call.
+ * x IN (SELECT jsonb_array_elements_text(j)), which is the usual test for a list in the token's claims, becomes a
+ * function call.
  *
- * Of joined tables the one that is compared with the outer row comes first. The caller's memberships then lie
- * innermost, and each set narrows the one around it. */
+ * In a join, the table that is compared with the outer row becomes the outermost subquery. The caller's memberships are
+ * then innermost, and each set of rows narrows the enclosing one. */
 #include "sql/bind/policy.h"
 #include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
@@ -20,21 +21,22 @@
 #define CONDITIONS_MAX 64
 #define ARGS_MAX 64
 
-/* `left op target`, of IN, ANY or ALL. */
+/* The comparison `left op target` of an IN, ANY or ALL. */
 struct comparison {
-    struct kl_policy_scope *scope; /* of left */
+    struct kl_policy_scope *scope; /* the scope in which `left` was bound */
     struct kl_expr *left;
     struct kl_slice op;
     const PgQuery__Node *target;
-    enum kl_expr_test test; /* what its outcome has to be */
+    enum kl_expr_test test; /* the result that the comparison must have: true, false or unknown */
 };
 
-/* What is left of a subquery: tables that have no scope yet, conditions that have no place yet. */
+/* The unbound remainder of a subquery: the tables that have no scope yet, and the conditions that have not been
+ * assigned to a table. */
 struct parts {
     const PgQuery__RangeVar *tables[TABLES_MAX];
     size_t n_tables;
     struct condition {
-        const PgQuery__Node *node; /* NULL: it is a comparison */
+        const PgQuery__Node *node; /* the condition's parse tree, or NULL if the condition is `compare` */
         struct comparison compare;
     } conditions[CONDITIONS_MAX];
     size_t n_conditions;
@@ -53,7 +55,8 @@ static struct kl_policy_scope *scope_of(struct kl_binder *b) { return KL_CONTAIN
 
 /* ---- names ---- */
 
-/* Names without a namespace are of the namespace of the policy's table. */
+/* Finds a table that a policy subquery reads, and checks that it is SHARED. An unqualified name is resolved in the
+ * namespace of the policy's table. */
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
@@ -72,7 +75,7 @@ static enum kl_rc find_table(
     return v->alias != NULL && v->alias->n_colnames > 0 ? refuse(err, "renaming the columns of a table") : KL_OK;
 }
 
-/* Whether the reference is to a column of this table. alias: empty when it has none. */
+/* Returns true if a column reference refers to table t. `alias` is empty if the table has no alias. */
 static bool names_table(
     const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice alias, const PgQuery__ColumnRef *ref) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
@@ -94,7 +97,8 @@ static bool has_parameter(const struct kl_expr *e) {
     return has;
 }
 
-/* An expression of the scope `from` as one of s, which lies inside it. */
+/* Makes an expression that was bound in the enclosing scope `from` usable in s, by passing it as a parameter through
+ * each scope in between. */
 static enum kl_rc import_value(
     struct kl_policy_scope *s, const struct kl_policy_scope *from, struct kl_expr **e, struct kl_err *err) {
     if (s == from || (!((*e)->flags & KL_EXPR_ROW) && !has_parameter(*e))) {
@@ -108,7 +112,8 @@ static enum kl_rc import_value(
     return kl_expr_param(&s->b.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
 }
 
-/* KL_E_DECLINED: it is a column of a table that has no scope yet. */
+/* Binds a column reference in the innermost scope whose table has the column. Returns KL_E_DECLINED if it belongs to a
+ * joined table that has no scope yet. */
 static enum kl_rc bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_scope *s = scope_of(b), *owner = s;
@@ -122,7 +127,7 @@ static enum kl_rc bind_column(
                                                                                                         : KL_OK);
         }
     }
-    owner = owner != NULL ? owner : s; /* which says what is wrong */
+    owner = owner != NULL ? owner : s; /* if no scope has the column, bind in the innermost one to report the error */
     KL_TRY(kl_sql__bind_column(&owner->b, ref, &col, err));
     if (col < 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "a policy cannot name the columns _seq and _deleted");
@@ -131,7 +136,7 @@ static enum kl_rc bind_column(
     return import_value(s, owner, ret, err);
 }
 
-/* ---- taking a SELECT apart ---- */
+/* ---- decomposing a SELECT ---- */
 
 static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_err *err) {
     const PgQuery__BoolExpr *both =
@@ -149,6 +154,7 @@ static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_e
     return KL_OK;
 }
 
+/* Adds the tables and ON conditions of a FROM item to p. Only tables and inner joins are accepted. */
 static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_err *err) {
     if (n->node_case == PG_QUERY__NODE__NODE_RANGE_VAR) {
         KL_TRY(p->n_tables == TABLES_MAX ? refuse(err, "joining more than 4 tables") : KL_OK);
@@ -169,7 +175,8 @@ static bool is_count_star(const PgQuery__Node *n) {
     return kl_pg__is_count(n) && n->func_call->agg_star && !n->func_call->over && !n->func_call->agg_filter;
 }
 
-/* A LIMIT is only taken where the order of rows cannot matter, or is left open. */
+/* Decomposes a subquery into its tables, conditions and value, and rejects unsupported clauses. LIMIT 1 is accepted
+ * only where the row order is irrelevant or unspecified: in EXISTS and in a scalar subquery. */
 static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, struct kl_err *err) {
     const PgQuery__SelectStmt *s = link->subselect->select_stmt;
     bool exists = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
@@ -203,9 +210,10 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
     return s->where_clause != NULL ? add_condition(p, (struct condition){.node = s->where_clause}, err) : KL_OK;
 }
 
-/* ---- what a plan has of a subquery ---- */
+/* ---- building the plan's subquery ---- */
 
-/* Of `slot = value`, where the value needs no row of this table: the side that the slot is on; else -1. */
+/* Returns the index of the slot operand if e is `slot = value`, in either order, and the value does not depend on this
+ * table's row. Otherwise returns -1. */
 static int slot_side(const struct kl_expr *e) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (e->args[i]->kind == KL_EXPR_KIND_SLOT && !(e->args[!i]->flags & KL_EXPR_ROW) &&
@@ -230,6 +238,8 @@ static bool uses_outer_value(const struct kl_table *t, const struct kl_access_pa
     return uses;
 }
 
+/* Chooses the subquery's two access paths: one for loading its set, by the fixed conditions, and one for a lookup, by
+ * all conditions in `list`. */
 static enum kl_rc choose_paths(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
     struct kl_expr *all;
@@ -252,7 +262,8 @@ static enum kl_rc choose_paths(
     return KL_OK;
 }
 
-/* list: the conditions of the scope's table. */
+/* Fills in q from `list`, the conditions on the scope's table. They are divided into fixed conditions and those that
+ * use outer values. */
 static enum kl_rc fill_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
     struct kl_expr *parts[2][CONDITIONS_MAX + 1], *fixed, *rest;
@@ -277,7 +288,7 @@ static enum kl_rc fill_subquery(
     return choose_paths(s, q, list, n, err);
 }
 
-/* Adds q to the plan, and makes its node in the scope around s. */
+/* Adds q to the plan, and creates its expression node in the scope that encloses s. */
 static enum kl_rc add_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **ret, struct kl_err *err) {
     struct kl_plan *plan = s->b.plan;
@@ -303,7 +314,8 @@ static enum kl_rc add_subquery(
 
 /* ---- binding ---- */
 
-/* What an attempt may have added to a scope, to those around it and to the plan, that would have an effect. */
+/* The number of parameters in each nested scope and of subqueries in the plan, saved so that a binding attempt can be
+ * rolled back. */
 struct attempt {
     size_t n_args[TABLES_MAX * 4], n_subqueries;
 };
@@ -339,6 +351,8 @@ static enum kl_rc bind_comparison(
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
 
+/* Initializes the scope for one table of a subquery inside `outer`. Fails if the nesting limit or the attempt budget is
+ * exhausted. */
 static enum kl_rc open_scope(
     struct kl_policy_scope *s, struct kl_policy_scope *outer, const PgQuery__RangeVar *v, struct kl_err *err) {
     size_t depth = 0;
@@ -366,7 +380,8 @@ static enum kl_rc open_scope(
 static enum kl_rc bind_tables(
     struct kl_policy_scope *outer, const struct parts *p, struct kl_expr **ret, struct kl_err *err);
 
-/* Binds the conditions that need none of the later tables into `list`; the others stay in `inner`. */
+/* Binds the conditions that do not refer to a later table, and appends them to `list`. The other conditions are
+ * deferred to `inner`. */
 static enum kl_rc place_conditions(struct kl_policy_scope *s, const struct parts *p, struct parts *inner,
     struct kl_expr **list, size_t *n, struct kl_err *err) {
     for (size_t i = 0; i < p->n_conditions; i++) {
@@ -385,7 +400,7 @@ static enum kl_rc place_conditions(struct kl_policy_scope *s, const struct parts
     return KL_OK;
 }
 
-/* The subquery with table `first` outermost. */
+/* Binds the subquery with table number `first` outermost, and the other tables as nested EXISTS subqueries. */
 static enum kl_rc bind_from(
     struct kl_policy_scope *outer, const struct parts *p, size_t first, struct kl_expr **ret, struct kl_err *err) {
     struct kl_arena *arena = outer->b.eb.arena;
@@ -428,7 +443,8 @@ static enum kl_rc bind_tables(
     return bind_from(outer, p, 0, ret, err);
 }
 
-/* The array of jsonb_array_elements_text(array), which may be cast; NULL: n is something else. */
+/* Returns the argument if n is a call of jsonb_array_elements_text or json_array_elements_text, optionally with a cast.
+ * Otherwise returns NULL. */
 static const PgQuery__Node *listed_json(const PgQuery__Node *n) {
     n = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast->arg : n;
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
@@ -438,6 +454,7 @@ static const PgQuery__Node *listed_json(const PgQuery__Node *n) {
     return lists ? f->args[0] : NULL;
 }
 
+/* Binds x IN (SELECT jsonb_array_elements_text(j)) as a call of :in_elements. */
 static enum kl_rc bind_in_elements(
     struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {c->left};
@@ -458,7 +475,8 @@ static enum kl_rc bind_in_elements(
     return kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
 }
 
-/* Whether the comparison of an IN, ANY or ALL has this outcome for some row. */
+/* Builds an expression that is true if the comparison of an IN, ANY or ALL has the result `test` for at least one row
+ * of the subquery. */
 static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
     struct kl_expr **ret, struct kl_err *err) {
     struct parts p = {0};
@@ -481,7 +499,8 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
     return bind_tables(s, &p, ret, err);
 }
 
-/* ANY is true if one comparison is, ALL is false if one is; else both are NULL if one is. */
+/* Binds ANY or ALL with three-valued logic. ANY is true if any comparison is true, and ALL is false if any is false.
+ * Otherwise the result is NULL if any comparison is NULL. */
 static enum kl_rc bind_any_all(
     struct kl_policy_scope *s, const PgQuery__SubLink *link, bool any, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr_when whens[2];
@@ -494,6 +513,7 @@ static enum kl_rc bind_any_all(
     return kl_expr_case(&s->b.eb, NULL, whens, 2, otherwise, 0, ret, err);
 }
 
+/* Binds a subquery in a policy condition. This is the binder's bind_link callback for policies. */
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_scope *s = scope_of(b);

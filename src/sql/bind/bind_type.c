@@ -1,5 +1,5 @@
-/* Type names of casts. PostgreSQL's parser turns its own spellings into pg_catalog names ("bigint"
- * into int8); all of them, and ours, are spellings that kl_type_parse knows. */
+/* Resolves the type names in casts. PostgreSQL's parser converts SQL spellings to pg_catalog names, for example
+ * "bigint" to int8. kl_type_parse accepts all of those names as well as KalamDB's own. */
 #include "sql/bind/bind_enum.h"
 
 static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
@@ -21,7 +21,8 @@ struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale) {
     return (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MIN(scale, 38 - whole)};
 }
 
-/* Django rounds a double as a numeric(1000,15). */
+/* Returns true if `name` is numeric(p, s) with a precision above 38, and stores a substitute type in *ret. Django casts
+ * a double to numeric(1000,15) in order to round it. */
 static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret) {
     const char *comma = memchr(name.ptr, ',', name.len);
     size_t first = strlen("numeric("), second = comma ? (size_t)(comma - name.ptr) + 1 : 0;
@@ -51,7 +52,8 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
             return KL_OK;
         }
     }
-    if (pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN && !open) { /* no column can have these */
+    if (pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN && !open) {
+        /* these types exist only in casts and cannot be column types */
         *ret = kl_pg_type(pg);
         return KL_OK;
     }
@@ -61,6 +63,7 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
     return KL_OK;
 }
 
+/* Resolves a built-in type name by formatting it with its modifiers into the scratch buffer `text` and parsing that. */
 static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struct kl_type *ret, struct kl_err *err) {
     const PgQuery__Node *last = n->n_names > 0 ? n->names[n->n_names - 1] : NULL;
     if (!last || last->node_case != PG_QUERY__NODE__NODE_STRING || n->n_array_bounds > 0 || n->setof) {
@@ -69,7 +72,7 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
     struct kl_slice name = kl_pg__slice(last->string->sval);
     kl_buf_slice(text, name);
     if (kl_slice_eq_str(name, "interval")) {
-        *ret = KL_TYPE(INTERVAL); /* its modifiers are units: see interval_text in bind_expr.c */
+        *ret = KL_TYPE(INTERVAL); /* the modifiers are units, which interval_text in bind_expr.c handles */
         return KL_OK;
     }
     if (write_mods(n, text) != KL_OK) {

@@ -1,7 +1,10 @@
-/* The state of one statement that is bound: its values, the relation in scope and its slots. */
+/* Manages the state for binding one statement: its parameter values, the relation in scope, and that relation's
+ * slots. */
 #include "sql/bind/binder.h"
 
 /* ---- the binder ---- */
+/* Returns in *ret_index the index of the derived value that holds parameter `param` cast to type `to`, and adds it to
+ * the plan if it is new. */
 static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err) {
     struct kl_binder *b = ctx;
     struct kl_plan *p = b->plan;

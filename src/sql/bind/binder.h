@@ -1,5 +1,6 @@
-/* PostgreSQL's tree: what the files of bind/ share, and duckdb/ and statement/ build on. Only these see pg_query's
- * types. */
+/* Binding of PostgreSQL's parse tree: declarations that the files in bind/ share, and that duckdb/ and statement/ build
+ * on. Only these directories use the types of pg_query. Bound expressions are allocated in the arena of the binder's
+ * expression builder. */
 #ifndef KL_SQL_BIND_BINDER_H
 #define KL_SQL_BIND_BINDER_H
 
@@ -11,52 +12,65 @@
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
 
-/* One statement being bound. Everything that lives on is in the plan's arena. */
+/* State for binding one statement. Everything that outlives binding is allocated in the plan's arena. */
 struct kl_binder {
     const struct kl_sql_ctx *ctx;
     struct kl_plan *plan;
     const struct kl_query_input *in;
     struct kl_expr_builder eb;
-    const struct kl_type *types; /* of $1.. */
+    const struct kl_type *types; /* types of the parameters $1, $2 and so on */
     unsigned n_types;
-    bool plain, internal, narrow; /* as in struct kl_query_input */
-    /* the relation in scope; table NULL: none */
+    bool plain, internal, narrow; /* copies of the flags with the same names in struct kl_query_input */
+    /* The table in scope, or NULL if there is none. */
     struct kl_table *table;
-    struct kl_slice alias; /* empty: known by its own name */
+    struct kl_slice alias; /* alias of the table; empty if the table is referred to by its own name */
     bool has_alias;
-    int16_t *slots; /* what the source delivers, as met */
+    int16_t *slots; /* the column that the scan delivers in each slot, in order of first reference */
     size_t n_slots;
-    uint16_t *slot_of;      /* per column, then _seq, _deleted: slot + 1 */
-    bool deleted_is_false;  /* _deleted is the constant false (writers see live rows only) */
-    bool tombstones;        /* rows that are deleted come too */
-    bool excluded;          /* EXCLUDED is in scope too: its columns are the slots behind _seq */
-    bool any_width;         /* a * stands for the columns of a function, which only DuckDB knows */
-    const char *no_columns; /* set: where columns may not be named, for the message */
-    struct kl_agg *aggs;    /* met so far */
+    uint16_t *slot_of; /* slot number plus 1 for each column, then for _seq and _deleted; 0 if the column has no slot */
+    /* true if _deleted is bound as the constant false, because write statements see only live rows */
+    bool deleted_is_false;
+    bool tombstones; /* true if the scan also returns deleted rows */
+    bool excluded;   /* true if EXCLUDED is in scope; its columns occupy the slots after _seq */
+    bool any_width;  /* true if a * expands to the columns of a function, which only DuckDB can determine */
+    /* name of the current clause if it does not allow column references, for the error message; otherwise NULL */
+    const char *no_columns;
+    struct kl_agg *aggs; /* the aggregate calls bound so far */
     size_t n_aggs;
-    bool collect_aggs;              /* in the outputs of an aggregate query: plain columns are refused */
-    struct kl_stage_binder *stages; /* where a SELECT may call aggregates and window functions: bind_group.h */
-    uint8_t uses;                   /* enum kl_plan_uses, of what was met */
-    const PgQuery__Node *where;     /* of the SELECT that is bound: what RANK() goes by */
-    /* Set to learn an expression's type without a relation in scope (duck_print_infer.c): the type
-     * of a column, KL_T_NULL when it is not known. Nothing bound so is ever evaluated. */
+    /* true while binding the outputs of an aggregate query, where columns outside an aggregate are rejected */
+    bool collect_aggs;
+    /* set while binding the clauses of a SELECT that may call aggregates and window functions (bind_group.h) */
+    struct kl_stage_binder *stages;
+    uint8_t uses;               /* enum kl_plan_uses flags of the expressions bound so far */
+    const PgQuery__Node *where; /* WHERE clause of the SELECT being bound; RANK() takes its text search from there */
+    /* Set only when inferring the type of an expression without a relation in scope (duck_print_infer.c). Returns the
+     * type of a column, or KL_T_NULL if it is unknown. Expressions that are bound in this mode are never evaluated. */
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
-    struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s); /* likewise of a scalar subquery */
-    struct kl_type (*other_type)(const void *ctx, const PgQuery__Node *n);   /* and of what DuckDB alone evaluates */
+    /* during type inference, returns the type of a scalar subquery */
+    struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s);
+    /* during type inference, returns the type of an expression that only DuckDB evaluates */
+    struct kl_type (*other_type)(const void *ctx, const PgQuery__Node *n);
     const void *column_ctx;
-    const PgQuery__Node *examined; /* a condition whose operands are bound all the same; or NULL */
-    bool reads_columns;            /* a column of the relation was named */
-    struct kl_select_scope *scope; /* instead of `table`, in a statement with joins or subqueries: scope.h */
-    /* Set there, and inside a policy, which has subqueries and names columns of outer tables (bind_subquery.c). */
+    /* a predicate whose operands are bound even during type inference, which normally skips them; or NULL */
+    const PgQuery__Node *examined;
+    bool reads_columns; /* true if a column of the table in scope has been referenced */
+    /* name scope that replaces `table` in a statement with joins or subqueries (scope.h) */
+    struct kl_select_scope *scope;
+    /* Callbacks that bind column references and subqueries. They are set in statements with joins or subqueries, and in
+     * policies, whose subqueries can refer to columns of outer tables (bind_subquery.c). */
     enum kl_rc (*bind_column)(
         struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
     enum kl_rc (*bind_link)(
         struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
 };
 
+/* Converts a 0-based parse tree location to a 1-based error position. Returns 0 if the location is unknown or the text
+ * is not what the client wrote. */
 static inline int kl_sql__at(const struct kl_binder *b, int location) {
     return b->plain && location >= 0 ? location + 1 : 0;
 }
+
+/* Returns a string of the parse tree as a slice. NULL becomes an empty slice. */
 static inline struct kl_slice kl_pg__slice(const char *s) { return kl_slice_str(s ? s : ""); }
 
 /* PostgreSQL's FRAMEOPTION_* bits. */
@@ -78,145 +92,184 @@ enum {
 };
 
 /* ---- binder.c ---- */
+/* Initializes a binder that binds the statement `in` into `plan`. The binder borrows all arguments and must not be
+ * moved afterwards. */
 void kl_sql__binder_init(
     struct kl_binder *b, const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan *plan);
-/* Puts a relation into scope. all_columns: slot i is column i, then _seq (writers). */
+/* Brings a table into scope and makes it the plan's table. With all_columns, which write statements use, slot i is
+ * column i and _seq follows the last column. */
 enum kl_rc kl_sql__binder_scope(
     struct kl_binder *b, struct kl_table *t, const PgQuery__Alias *alias, bool all_columns, struct kl_err *err);
-/* The part of it that needs no plan: b->table's slots. */
+/* Allocates the slot mapping for b->table. This is the part of kl_sql__binder_scope that does not need a plan. */
 enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_err *err);
+/* Returns the namespace, name and error position of a relation reference. The slices point into the parse tree. */
 struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__RangeVar *v);
-/* All of them by AND or OR; *ret NULL when there is none. */
+/* Combines n conditions with AND or OR. Sets *ret to NULL if n is 0. */
 enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
     struct kl_expr **ret, struct kl_err *err);
 /* ---- pg_parse.c ---- */
-/* PostgreSQL's parser; the tree is freed with pg_query__parse_result__free_unpacked. */
+/* Parses `text` with PostgreSQL's parser. If `plain` is set, a syntax error includes its position. The caller frees the
+ * tree with pg_query__parse_result__free_unpacked. */
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err);
 
 /* ---- bind_expr.c, bind_type.c ---- */
+/* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if the native executor cannot evaluate it. */
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* @@, rank or highlight of a text and a query, in the language of the text's column. */
+/* Binds a call of @@, rank or highlight on a string and a search query. If the string is a column with a text index,
+ * the call uses the language of that index. */
 enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
     int position, struct kl_expr **ret, struct kl_err *err);
-/* COLLATE "C" and its other names: the order that texts have anyway. */
+/* Returns true for COLLATE "C" and its synonyms, which specify the byte order in which strings are always sorted. */
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
-/* How PostgreSQL's parser marks an expression with this operator: ~~ is LIKE. */
+/* Returns the expression kind that PostgreSQL's parser assigns to an operator, for example AEXPR_LIKE for ~~. */
 PgQuery__AExprKind kl_sql__kind_of(const char *op);
-/* A condition: boolean, or made so. what: "WHERE". */
+/* Binds a condition, which must be boolean or an untyped value that can be cast to boolean. `what` names the clause in
+ * error messages, for example "WHERE". */
 enum kl_rc kl_sql__bind_condition(
     struct kl_binder *b, const PgQuery__Node *n, const char *what, struct kl_expr **ret, struct kl_err *err);
+/* Binds a reference to column `col` of the table in scope, and assigns a slot to the column on first use. */
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
-/* The type of a cast, by its name with modifiers: also what PostgreSQL's clients see it as. */
+/* Resolves the target type of a cast from its name and modifiers. The result also records the type that is reported to
+ * PostgreSQL clients. */
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
-/* PostgreSQL's `numeric` without digits keeps those that an exact number has. Anything else becomes `otherwise`. */
+/* Returns the type of a cast to `numeric` without a precision. As in PostgreSQL, an integer or decimal keeps all of its
+ * digits. For any other input type, returns `otherwise`. */
 static inline struct kl_type kl_sql__numeric_for(struct kl_type from, struct kl_type otherwise) {
     const struct kl_type whole = {.id = KL_T_DECIMAL, .precision = 19};
     from.pg = KL_PG_DEFAULT;
     return from.id == KL_T_DECIMAL ? from : kl_type_is_integer(from.id) ? whole : otherwise;
 }
+
+/* Resolves a type name of the parse tree. An enum resolves to TEXT. Array types fail with KL_E_UNSUPPORTED. */
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
-/* Column of the relation in scope that a reference names; KL_E_UNSUPPORTED for t.* and whole rows.
- */
+/* Resolves a column reference against the table in scope, and stores the column index in *ret_col. Fails with
+ * KL_E_UNSUPPORTED for t.* and for whole-row references. */
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);
 
 /* ---- bind_rows.c ---- */
-/* Binds a field of a row. */
+/* Callback that binds one field of a row constructor. */
 typedef enum kl_rc kl_sql__bind_fn(
     struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+/* Returns true if n is a row constructor such as (a, b). n may be NULL. */
 bool kl_sql__is_row(const PgQuery__Node *n);
-/* l op r; op: = <> < <= > >= */
+/* Binds the row comparison `l op r`, where op is one of = <> < <= > >=. Each field is bound with `bind`. */
 enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, struct kl_slice op,
     const PgQuery__RowExpr *r, int location, struct kl_expr **ret, struct kl_err *err);
+/* Binds `l IN (items)`, or NOT IN if `negate` is set, as a combination of row comparisons. Fails with KL_E_UNSUPPORTED
+ * if an item is not a row. */
 enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, bool negate,
     PgQuery__Node *const *items, size_t n, int location, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_func.c ---- */
+/* Binds a call of a scalar, aggregate or window function. Fails with KL_E_UNSUPPORTED if it has no native
+ * implementation. */
 enum kl_rc kl_sql__bind_call(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err);
+/* Binds an SQL function that is written without parentheses, such as CURRENT_DATE or CURRENT_USER. */
 enum kl_rc kl_sql__bind_value_function(
     struct kl_binder *b, const PgQuery__SQLValueFunction *f, struct kl_expr **ret, struct kl_err *err);
-bool kl_sql__has_aggregate(const PgQuery__Node *n);             /* as far as native expressions go */
-uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args); /* enum kl_plan_uses */
+/* Returns true if the expression calls a native aggregate. Subqueries and non-native constructs are not searched. */
+bool kl_sql__has_aggregate(const PgQuery__Node *n);
+/* Returns the enum kl_plan_uses flags for a call of the named function with n_args arguments. */
+uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 
-/* ---- pg_function.c: the lines of func/pg_functions.def ---- */
+/* ---- pg_function.c: the entries of func/pg_functions.def ---- */
 struct kl_pg_function {
     const char *name;
     size_t min, max;
-    const char *result, *columns, *template; /* NULL where the line has none */
+    const char *result, *columns, *template; /* each is NULL if this kind of entry does not define it */
 };
-const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f); /* NULL: it calls none of them */
+/* Returns the entry of pg_functions.def that a call matches, or NULL. */
+const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
+/* Returns the entry of pg_functions.def that has this name and accepts n_args arguments, or NULL. */
 const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args);
+/* Returns the 0-based index of an entry in pg_functions.def. */
 size_t kl_sql__pg_function_place(const struct kl_pg_function *fn);
 
 /* ---- bind_search.c ---- */
-/* RANK() and HIGHLIGHT(x) with the search of this WHERE as arguments; every other call is given back. */
+/* Expands RANK() and HIGHLIGHT(x) to two-argument calls that take their missing arguments from the text search in
+ * `where`. The new call is allocated in `arena`. Any other call is returned unchanged in *ret. */
 enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *where, struct kl_arena *arena,
     int position, const PgQuery__FuncCall **ret, struct kl_err *err);
 
-/* The language of searches in a column: that of its text index; NULL: the one that counts where none is named. */
+/* Returns the search language of the column's text index, or NULL if the default language applies. */
 const char *kl_sql__search_language(const struct kl_table *t, int col);
 
 /* ---- bind_name.c ---- */
-/* The name that PostgreSQL gives a result column. */
+/* Returns the name that PostgreSQL gives to a result column with this expression, or "?column?". The name may point
+ * into the parse tree. */
 const char *kl_sql__output_name(const PgQuery__Node *val);
 
-/* ---- bind_select.c: a select list ---- */
+/* ---- bind_select.c ---- */
 struct kl_outputs {
     const struct kl_expr **exprs;
     struct kl_sink_col *cols;
-    int16_t *from; /* plain column that it is, or KL_COL_NONE */
+    int16_t *from; /* for each output, the table column that it returns unchanged, or KL_COL_NONE */
     size_t n;
 };
+/* Binds a select list or RETURNING list into *o, which must be zeroed, and expands every *. */
 enum kl_rc kl_sql__bind_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, struct kl_outputs *o, struct kl_err *err);
 
-/* The native plan of a SELECT of one table or none; KL_E_UNSUPPORTED when it has no such plan. */
+/* Builds the native plan of a SELECT from at most one table. Fails with KL_E_UNSUPPORTED if there is no such plan. */
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err);
-/* Its parts: whether the kind of SELECT is native at all; all that follows WHERE; the path to b->table. */
+/* Fails with KL_E_UNSUPPORTED for a set operation, VALUES, SELECT INTO or WITH TIES, which cannot be bound as a plain
+ * native SELECT. */
 enum kl_rc kl_sql__check_select(const PgQuery__SelectStmt *s, struct kl_err *err);
+/* Binds the select list and all clauses after WHERE into `sel`. */
 enum kl_rc kl_sql__bind_results(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err);
+/* Chooses the access path for b->table and stores it in the plan. Removes the sort from `sel` if the path already
+ * provides the order. */
 enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err);
-/* Column i of `*`: those that were declared, then _seq and _deleted. */
+/* Returns the column index at position i of `*`, which lists the declared columns, then _seq and _deleted. */
 static inline int kl_sql__nth_column(const struct kl_table *t, size_t i) {
     return i < t->n_cols ? (int)i : i == t->n_cols ? KL_COL_SEQ : KL_COL_DELETED;
 }
 
 /* ---- bind_link.c ---- */
-/* The native plan of a SELECT with joins, subqueries, WITH or views (query.h). Its errors are not for the caller. */
+/* Builds the native plan of a SELECT with joins, subqueries, WITH or views (query.h). Its errors are not meant for the
+ * client: on failure, the statement is bound for DuckDB instead. */
 enum kl_rc kl_sql__bind_joins(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
-/* ---- bind_stored.c: expressions that the catalog keeps as text ---- */
-/* *ret: the expression in *ret_tree, which the caller frees; NULL: the text is more than one. */
+/* ---- bind_stored.c: expressions that the catalog stores as text ---- */
+/* Parses a stored expression. *ret points into *ret_tree, which the caller frees, and is NULL if the text is not a
+ * single expression. */
 enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,
     const PgQuery__Node **ret, struct kl_err *err);
+/* Binds the CHECK constraints of b->table into write->checks. */
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
+/* Binds the DEFAULT expressions of b->table into write->defaults, which stays NULL if no column has one. */
 enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
-/* select: "SELECT (expression)"; of the expression's own type. plain: errors have its positions. */
+/* Binds a DEFAULT expression that is passed as "SELECT (expression)", without casting it to a column type. If `plain`
+ * is set, errors include their position in `select`. */
 enum kl_rc kl_sql__bind_default(
     const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_guard.c ---- */
 struct kl_guard_use {
-    unsigned command; /* enum kl_policy_command */
-    bool is_check;    /* of a row that is written: WITH CHECK */
+    unsigned command; /* the operation to authorize, an enum kl_policy_command */
+    bool is_check;    /* true to check a row that is being written (WITH CHECK) instead of an existing row (USING) */
 };
 #define KL_GUARD_READS ((struct kl_guard_use){KL_POLICY_SELECT, false})
-/* Puts the guard of t in front of *list, unless the caller is not guarded there. It belongs to the plan. */
+/* Binds the policy filter of table t and prepends it to *list. Does nothing if the table's policies do not apply to the
+ * caller. The plan owns the filter. */
 enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
     struct kl_guard_use use, const struct kl_guard **list, struct kl_err *err);
 
 /* ---- bind_deleted.c ---- */
-/* SELECT .. FROM t WHERE _deleted = true */
+/* Returns true if the SELECT has a single FROM item and requests deleted rows, as in WHERE _deleted = true. */
 bool kl_sql__asks_deleted(const PgQuery__SelectStmt *s);
-/* A WHERE that mentions _deleted in any way but `_deleted = false`: KL_E_UNSUPPORTED. */
+/* Fails with KL_E_UNSUPPORTED if a WHERE clause uses _deleted in any form other than `_deleted = false` or an
+ * equivalent. */
 enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where, struct kl_err *err);
-/* The same for a SELECT and what is inside its FROM, WITH and set operations. */
+/* Applies kl_sql__check_deleted to a SELECT, including the queries in its FROM, WITH and set operations. */
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
 /* ---- seq_columns.c ---- */
 #define KL_COMMITTED_SEQ ":committed_seq" /* the function that rejects a provisional _seq */
 struct kl_seq_outputs {
-    const struct kl_seq_output *result, *source; /* of SELECT or RETURNING; of the query of an INSERT */
+    /* the _seq columns of the SELECT or RETURNING list, and those of an INSERT's source query */
+    const struct kl_seq_output *result, *source;
     size_t n_result, n_source;
 };
 /* Finds the result columns of a statement that hold a _seq, and adds a check to the tree wherever a _seq is stored or
@@ -229,108 +282,138 @@ enum kl_rc kl_sql__parse_view(
 
 /* ---- bind_star.c ---- */
 struct kl_star_column {
-    const char *rel; /* NULL: without qualifier */
+    const char *rel; /* relation name that qualifies the column, or NULL if it has no qualifier */
     const char *name;
 };
 struct kl_columns {
     struct kl_star_column *list;
     size_t n, cap;
 };
-/* WITH clauses in sight; of the innermost only the first n_seen. */
+/* A chain of the WITH clauses in scope, innermost first. Only the first n_visible items of a clause can be
+ * referenced. */
 struct kl_withs {
     const struct kl_withs *outer;
     const PgQuery__WithClause *with;
     size_t n_seen;
     unsigned depth;
-    size_t *steps; /* left, for the whole statement */
+    size_t *steps; /* remaining work budget, shared by the whole statement */
 };
-/* The columns that `*` or `rel.*` stands for in a SELECT, those of tables without _seq and _deleted.
- * KL_E_UNSUPPORTED: not known. */
+/* Appends to `out` the columns that `*` or `rel.*` expands to in a SELECT, without the _seq and _deleted columns of
+ * tables. Fails with KL_E_UNSUPPORTED if the columns cannot be determined. */
 enum kl_rc kl_sql__star_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
     const PgQuery__ColumnRef *star, struct kl_columns *out, struct kl_err *err);
+/* Returns true if two identifiers are equal, ignoring case. */
 bool kl_pg__same_name(const char *a, const char *b);
 
 /* ---- bind_func.c ---- */
-/* The arguments of a call in order: those of make_interval may have names. */
+/* Returns the arguments of a call in positional order. Only make_interval accepts named arguments; for other functions
+ * they fail with KL_E_UNSUPPORTED. Also removes a ::regclass cast from the argument of a sequence function. */
 enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena, int position, PgQuery__Node ***ret,
     size_t *ret_n, struct kl_err *err);
 
-/* ---- access.c: how a statement reaches the rows of a table ---- */
+/* ---- access.c: choosing the access path for a table ---- */
 struct kl_access_input {
-    bool as_of; /* as in struct kl_sql_ctx */
+    bool as_of; /* true if the statement reads an earlier version with AS OF, as in struct kl_sql_ctx */
     const struct kl_table *table;
-    size_t first;         /* row[0] .. row[first - 1] are known before the table is read: they count as values */
-    const int16_t *slots; /* row[first + i] is column slots[i] */
+    /* first slot of this table; earlier slots are known before the table is read and are treated as values */
+    size_t first;
+    const int16_t *slots; /* maps slots to columns: row[first + i] holds column slots[i] */
     size_t n_slots;
-    const struct kl_expr *filter; /* NULL: every row */
-    size_t n_filter_slots;        /* that it sees */
-    const struct kl_guard *guard; /* that rows have to pass as well, or NULL */
-    const struct kl_plan *plan;   /* with the subqueries of guard and filter; NULL: they have none */
+    const struct kl_expr *filter; /* the condition that rows must satisfy, or NULL to read every row */
+    size_t n_filter_slots;        /* number of leading slots that the filter reads */
+    const struct kl_guard *guard; /* policy filter that rows must also pass, or NULL */
+    const struct kl_plan *plan; /* the plan that holds the subqueries of both filters; may be NULL if they have none */
     const struct kl_order_key *order;
     size_t n_order;
-    const struct kl_expr *limit, *offset; /* limit NULL: all rows are wanted, not only the first of that order */
-    bool counts;                          /* no column of a row is looked at */
-    const struct kl_agg *aggs; /* all that is wanted of the rows: no groups, no other relation or condition; or none */
+    /* LIMIT and OFFSET; limit is NULL if all rows are needed rather than only the first in `order` */
+    const struct kl_expr *limit, *offset;
+    bool counts; /* true if rows are only counted, so that no column is read */
+    /* the aggregates, if they are the only result needed and there is no grouping, other relation or further
+     * condition */
+    const struct kl_agg *aggs;
     size_t n_aggs;
     struct kl_arena *arena;
 };
-/* The likeliest path, with its alternatives. It only narrows: every row that meets the filter is on it. When no index,
- * key or bound helps it is the plain scan of the partition. */
+/* Chooses the most promising access path and attaches its alternatives. The path returns every row that satisfies the
+ * filter, but may return others too. If no key, index or bound helps, the path is a full scan of the partition. */
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 
-/* access_nearest.c: adds the vector index that serves the order, if there is one, to a path that reads all rows.
- * search: what it finds is wanted beside the nearest, or NULL. */
+/* Adds a vector index that provides the requested order, if there is one, to a path that reads all or most rows
+ * (access_nearest.c). `search` is a text search whose matches are needed in addition to the nearest rows, or NULL. */
 enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
     struct kl_access_path *path, struct kl_err *err);
 
-/* access_search.c: a condition `text @@ words` that a text index can narrow; *ret NULL: there is none. */
+/* Finds a condition `text @@ words` in the filter that can use a text index (access_search.c). Sets *ret to NULL if
+ * there is none. */
 enum kl_rc kl_sql__find_search(
     const struct kl_access_input *in, const struct kl_access_search **ret, struct kl_err *err);
 
-/* The filter's predicate range that narrows most. in->order is not looked at. */
+/* Returns the filter's most selective predicate range in *ret, with col set to -1 if there is no useful one. in->order
+ * is ignored. */
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err);
 
-/* ---- pg_node.c: new nodes of the tree, for statements that are put together from parts of another one ----
- * They live as long as their arena; texts and nodes that are given are borrowed. NULL: no memory, also where a part is
- * NULL. Locations are 0-based bytes of the statement, -1 for none. */
-/* Without its message. */
+/* ---- pg_node.c: creating and inspecting parse tree nodes ----
+ * The constructors are used to assemble statements from parts of another statement. New nodes are allocated in the
+ * arena and borrow the strings and nodes that are passed in. A constructor returns NULL if it runs out of memory or if
+ * a child node is NULL. Locations are 0-based byte offsets in the statement, or -1 if unknown. */
+/* Creates a node of the given kind. The caller must set the protobuf message that the node points to. */
 PgQuery__Node *kl_pg__new_node(struct kl_arena *a, PgQuery__Node__NodeCase kind);
-PgQuery__Node *kl_pg__string_node(struct kl_arena *a, const char *text); /* a name */
+/* Creates a String node, which holds an identifier. */
+PgQuery__Node *kl_pg__string_node(struct kl_arena *a, const char *text);
+/* Creates an integer constant. */
 PgQuery__Node *kl_pg__int_node(struct kl_arena *a, int value);
-PgQuery__Node *kl_pg__text_node(struct kl_arena *a, const char *text); /* 'text' */
-/* rel.name; rel NULL: name alone. */
+/* Creates a string constant, as in 'text'. */
+PgQuery__Node *kl_pg__text_node(struct kl_arena *a, const char *text);
+/* Creates the column reference rel.name, or an unqualified one if rel is NULL. */
 PgQuery__Node *kl_pg__column_node(struct kl_arena *a, const char *rel, const char *name, int location);
-/* name(x, y) */
+/* Creates the function call name(x, y). */
 PgQuery__Node *kl_pg__call_node(struct kl_arena *a, const char *name, PgQuery__Node *x, PgQuery__Node *y, int location);
+/* Creates a cast of `arg` to the named type. */
 PgQuery__Node *kl_pg__cast_node(struct kl_arena *a, PgQuery__Node *arg, const char *type);
-/* l op r */
+/* Creates the binary operator expression `l op r`. */
 PgQuery__Node *kl_pg__operator_node(struct kl_arena *a, const char *op, PgQuery__Node *l, PgQuery__Node *r);
-/* Questions about a node. */
+/* Returns the direction and NULL ordering of a sort key. By default, NULLs come first only in descending order. */
 void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, bool *ret_nulls_first);
-const char *kl_pg__string(const PgQuery__Node *n);     /* of a String node, else NULL */
-const char *kl_pg__text_const(const PgQuery__Node *n); /* 'text', else NULL */
-bool kl_pg__is_integer(const PgQuery__Node *n);        /* the constant */
-bool kl_pg__is_null(const PgQuery__Node *n);           /* likewise */
-bool kl_pg__is_default(const PgQuery__Node *n);        /* DEFAULT; NULL too */
-bool kl_pg__is_count(const PgQuery__Node *n);          /* count(..), which is never NULL */
-/* Whether it is, or has in it, what `is` knows; not in subqueries. NULL: no. */
+/* Returns the value of a String node, or NULL for any other node. */
+const char *kl_pg__string(const PgQuery__Node *n);
+/* Returns the value of a string constant, or NULL for any other node. */
+const char *kl_pg__text_const(const PgQuery__Node *n);
+/* Returns true if n is an integer constant. */
+bool kl_pg__is_integer(const PgQuery__Node *n);
+/* Returns true if n is the constant NULL. */
+bool kl_pg__is_null(const PgQuery__Node *n);
+/* Returns true if n is the keyword DEFAULT or a NULL pointer. */
+bool kl_pg__is_default(const PgQuery__Node *n);
+/* Returns true if n is a call of count(), whose result is never NULL. */
+bool kl_pg__is_count(const PgQuery__Node *n);
+/* Returns true if the predicate `is` accepts n or one of its subexpressions. Subqueries are not searched. Returns false
+ * if n is NULL. */
 bool kl_pg__any(const PgQuery__Node *n, bool (*is)(const PgQuery__Node *n));
-/* x = ANY (ARRAY(SELECT ..)) as x = ANY (SELECT ..), ALL likewise. False: e is something else. */
+/* Converts x = ANY (ARRAY(SELECT ..)) to x = ANY (SELECT ..) in *ret, and does the same for ALL. Returns false if e has
+ * another form. */
 bool kl_pg__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret);
-/* text @@ query, else NULL */
+/* Returns the operator expression if n has the form `text @@ query`, and otherwise NULL. */
 const PgQuery__AExpr *kl_pg__search(const PgQuery__Node *n);
-/* * or t.*; *ret_ref, which may be missing: the column reference, NULL when it is none. */
+/* Returns true if `val` is * or t.*. Unless ret_ref is NULL, *ret_ref is set to the column reference, or to NULL if
+ * `val` is not one. */
 bool kl_pg__is_star(const PgQuery__Node *val, const PgQuery__ColumnRef **ret_ref);
-/* read_parquet, read_csv and read_json; ret_format, which may be NULL: of what they read. */
+/* Returns true for a call of read_parquet, read_csv or read_json, and stores the file format in *ret_format unless that
+ * pointer is NULL. */
 bool kl_pg__reads_files(const PgQuery__FuncCall *f, enum kl_data_format *ret_format);
-struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f); /* without pg_catalog; empty for another schema */
-int32_t kl_pg__location(const PgQuery__Node *n);               /* -1 when the node has none */
-int32_t kl_pg__leftmost(const PgQuery__Node *n);               /* where its first operand stands */
-bool kl_pg__same_name(const char *a, const char *b);           /* names count without case */
+/* Returns the name of the called function without a pg_catalog qualifier. The built-in auth.* functions keep their
+ * qualifier. Returns an empty slice for any other schema. */
+struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f);
+/* Returns the location of a node in the statement, or -1 if it has none. */
+int32_t kl_pg__location(const PgQuery__Node *n);
+/* Returns the location at which an expression starts, which is that of its leftmost operand, or -1 if it is unknown. */
+int32_t kl_pg__leftmost(const PgQuery__Node *n);
+/* Returns true if two identifiers are equal, ignoring case. */
+bool kl_pg__same_name(const char *a, const char *b);
 
-/* ---- who may change what policies rest on (bind_guard.c) ---- */
-/* Whom policies bind changes no table that one of them reads, but through policies of its own: he could make himself a
- * member of everything. For callers whose role may write or alter it. */
+/* ---- protecting the tables that policies read (bind_guard.c) ---- */
+/* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
+ * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
+ * callers whose role allows them to write or alter t. */
 enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
 #endif

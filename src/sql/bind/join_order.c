@@ -1,33 +1,34 @@
-/* The order in which the relations of a query are read.
+/* Chooses the order in which the relations of a query are read.
  *
- * Each relation that needs no other is tried as the start; from there the one that is reached most narrowly comes
- * next, again and again. Plans are shared among users, so nothing is known here of how many rows there are: costs are
- * guessed from keys and indexes alone, and only serve to pick the few starts among which counting decides when the
- * statement runs. */
+ * Each relation that does not depend on another one is tried as the first. The order is then extended greedily with the
+ * relation that has the most selective access. Plans are shared among users, so no row counts are available here, and
+ * costs are estimated from keys and indexes alone. The costs only select a few candidate orders; the engine chooses
+ * among those at run time by counting rows. */
 #include "sql/bind/query.h"
 #include "sql/func/in_array.h"
 
 #define FACTS_MAX 64
 
-/* Rows that one look at a relation is guessed to bring. */
+/* Estimated number of rows that one lookup in a relation returns, by enum kl_reach. */
 static const double rows_by_reach[] = {
     [KL_REACH_ONE] = 1, [KL_REACH_FEW] = 10, [KL_REACH_RANGE] = 100, [KL_REACH_HASHED] = 10, [KL_REACH_ALL] = 1000};
 #define ROWS_BEFORE_LIMIT 20
-#define SHARE_THAT_PASSES 0.5 /* of the rows, for each condition */
+#define SHARE_THAT_PASSES 0.5 /* estimated fraction of rows that pass a condition */
 
-/* ---- how narrowly a relation is reached ---- */
+/* ---- estimating the selectivity of a relation's access ---- */
 
-/* What conditions say of the columns of one relation. */
+/* The restrictions that a list of conditions places on the columns of one relation. */
 struct facts {
     struct kl_planner *p;
     const struct kl_relation *r;
     kl_relation_set unknown;
     struct fact {
         unsigned column;
-        enum kl_reach reach; /* ONE: equal to a value; FEW: so, but perhaps several of its values are; RANGE */
+        /* ONE for an exact equality, FEW for an equality that several column values may satisfy, and otherwise RANGE */
+        enum kl_reach reach;
     } list[FACTS_MAX];
     size_t n;
-    bool is_joined; /* something of it is equal to something of another relation */
+    bool is_joined; /* true if an equality connects this relation with another one */
 };
 
 static void add_fact(struct facts *f, const struct kl_expr *column, const struct kl_expr *value, bool is_equal) {
@@ -72,10 +73,10 @@ static enum kl_reach best_fact(const struct facts *f, unsigned column) {
     return best;
 }
 
-/* The primary key, then each index. */
+/* The columns of a table's primary key or of one of its indexes. nth_entries lists the primary key first. */
 struct entries {
     const uint16_t *cols;
-    size_t n; /* 0: it is of no use */
+    size_t n; /* number of columns, or 0 if the key or index cannot be used */
     bool unique;
 };
 
@@ -87,11 +88,13 @@ static struct entries nth_entries(const struct kl_table *t, size_t i) {
     return x != NULL ? (struct entries){x->cols, x->n_cols, x->unique} : (struct entries){t->pk, t->n_pk, true};
 }
 
+/* Returns the most selective access that the table's primary key or indexes allow under the known conditions. */
 static enum kl_reach reach_table(const struct facts *f) {
     enum kl_reach best = KL_REACH_ALL;
     for (size_t i = 0; i <= f->r->table->n_indexes; i++) {
         struct entries e = nth_entries(f->r->table, i);
-        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->p->top->ctx->as_of); /* an index may be younger */
+        /* with AS OF, a unique index may be newer than the rows that are read */
+        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->p->top->ctx->as_of);
         for (size_t k = 0; k < e.n; k++) {
             is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
         }
@@ -120,7 +123,7 @@ static enum kl_reach reach_query(const struct facts *f) {
         enum kl_reach reach = reach_inside(f->p, r->more[i]);
         best = KL_MAX(best, reach);
     }
-    for (size_t i = 0; i < f->n; i++) { /* such conditions are pushed into it */
+    for (size_t i = 0; i < f->n; i++) { /* conditions on the query's outputs will be pushed down into it */
         best = KL_MIN(best, f->list[i].reach);
     }
     return KL_MAX(best, KL_REACH_FEW);
@@ -134,7 +137,8 @@ enum kl_reach kl_sql__reach(
     return f.is_joined && reach >= KL_REACH_RANGE ? KL_REACH_HASHED : reach;
 }
 
-/* Whether an index has the first key of ORDER BY, behind columns that are equal to values. */
+/* Returns true if r can be read in the order of the first ORDER BY key. That key must be _seq, or an index column whose
+ * preceding columns all have equalities. */
 static bool has_order(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r) {
     const struct kl_expr *key = q->select.n_order > 0 ? q->select.order[0].expr : NULL;
     struct facts f = {.p = p, .r = r, .unknown = q->provides};
@@ -153,7 +157,7 @@ static bool has_order(struct kl_planner *p, const struct kl_query_block *q, cons
     return has;
 }
 
-/* ---- one order ---- */
+/* ---- building one join order ---- */
 
 static bool can_be_read(const struct kl_query_block *q, const struct kl_relation *r, kl_relation_set unknown) {
     kl_relation_set needs = r->needs | (kl_query__is_left(q, r) ? kl_conditions__reads(r->on) : 0);
@@ -168,7 +172,8 @@ static size_t count_decided(const struct kl_query_block *q, const struct kl_rela
     return n;
 }
 
-/* A LEFT JOIN or LATERAL that no condition asks about drops no row, so it waits for those that may. */
+/* Returns the best relation to read next, or NULL if none can be read. A LEFT JOIN or LATERAL relation that no
+ * condition refers to filters no rows, so it comes after the joined relations that may. */
 static const struct kl_relation *find_next(
     struct kl_planner *p, const struct kl_query_block *q, kl_relation_set unknown, enum kl_reach *ret_reach) {
     const struct kl_relation *best = NULL;
@@ -194,7 +199,8 @@ static const struct kl_relation *find_next(
     return best;
 }
 
-/* KL_E_DECLINED: the others cannot follow. */
+/* Builds the join order that starts with r, and estimates its cost. Returns KL_E_DECLINED if the other relations cannot
+ * be read after r. */
 static enum kl_rc order_from(
     struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r, struct kl_join_order *ret) {
     kl_relation_set unknown = q->provides;
@@ -217,13 +223,14 @@ static enum kl_rc order_from(
     return KL_OK;
 }
 
-/* ---- several ---- */
+/* ---- choosing among join orders ---- */
 
 struct starts {
-    struct kl_join_order *best; /* by cost */
+    struct kl_join_order *best; /* the cheapest join orders found so far, sorted by cost */
     size_t n;
 };
 
+/* Builds the join order that starts with r, and inserts it into `s` if it is valid and among the cheapest. */
 static enum kl_rc try_start(
     struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r, struct starts *s) {
     struct kl_join_order order;
@@ -244,7 +251,8 @@ static enum kl_rc try_start(
     return KL_OK;
 }
 
-/* With the values of subquery i first, if an index finds the outer rows by them. */
+/* Tries the join order that starts with the distinct values of the subquery in condition i, if an index can look up the
+ * outer rows by those values. */
 static enum kl_rc try_turned(struct kl_planner *p, const struct kl_query_block *q, size_t i, struct starts *s) {
     const struct kl_semi_join *j = q->where.list[i].semi;
     struct kl_query_block turned = *q;
@@ -264,7 +272,8 @@ static enum kl_rc try_turned(struct kl_planner *p, const struct kl_query_block *
     return is_found ? try_start(p, &turned, j->keys, s) : KL_OK;
 }
 
-/* Counting costs time too: a start is offered only if it can be the better one. */
+/* Returns true if join order o could be faster than the best one. Other orders are not offered to the engine, because
+ * counting rows to choose among them also takes time. */
 static bool may_win(const struct kl_join_order *o, const struct kl_join_order *best, bool runs_often) {
     if (o->has_product && !best->has_product) {
         return false;
@@ -282,7 +291,8 @@ enum kl_rc kl_sql__order_joins(
     for (size_t i = 0; i < q->n_relations; i++) {
         KL_TRY(kl_query__is_left(q, q->relations[i]) ? KL_OK : try_start(p, q, q->relations[i], &s));
     }
-    for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) { /* (SELECT 1) a LEFT JOIN b */
+    for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) {
+        /* Only outer-joined relations may be left to start with, as in (SELECT 1) a LEFT JOIN b. */
         KL_TRY(try_start(p, q, q->relations[i], &s));
     }
     for (size_t i = 0; s.n > 0 && i < q->where.n; i++) {

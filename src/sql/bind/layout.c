@@ -1,29 +1,30 @@
-/* From a query over variables (query.h) to steps over a row (plan/step.h), once for each order of its relations.
+/* Converts a query over variables (query.h) to steps over a row (plan/step.h), once for each join order.
  *
- * Each condition goes to the first step at which it can be decided. Steps are then looked at from the last to the
- * first, since what a step has to deliver depends on what comes after it: a query in FROM works out only the columns
- * that are read. At last variables get their slots, and expressions are copied with them. */
+ * Each condition is assigned to the first step at which it can be evaluated. The steps are then processed from last to
+ * first, because the columns that a step must deliver depend on the later steps; a query in FROM computes only the
+ * columns that are read. Finally, the variables are assigned to slots, and the expressions are copied with slots in
+ * place of variables. */
 #include "sql/bind/query.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 
-/* Each once, in the order in which they were met. */
+/* A list of distinct variables, in order of first occurrence. */
 struct variables {
-    struct kl_mapping m; /* adds those of an expression */
+    struct kl_mapping m; /* a mapping that adds the variables of an expression to this list */
     const struct kl_expr **list;
     size_t n, cap;
 };
 
 struct layout {
-    struct kl_mapping m; /* from variables to slots and given values */
+    struct kl_mapping m; /* maps variables to slots and outer parameters */
     const struct kl_join_order *order;
     const struct kl_query_block *q;
     struct kl_step *steps;
     struct kl_conditions on[KL_QUERY_RELATIONS_MAX], filter[KL_QUERY_RELATIONS_MAX];
     struct variables delivers[KL_QUERY_RELATIONS_MAX];
     struct variables read, row;
-    struct variables *given; /* the same for all orders */
+    struct variables *given; /* the query's outer parameters, shared by all join orders */
 };
 
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
@@ -78,6 +79,7 @@ static enum kl_rc add_provided(struct variables *to, const struct variables *fro
     return KL_OK;
 }
 
+/* Maps a variable to its slot in the row, or to an outer parameter if it belongs to an outer query. */
 static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
     struct layout *l = KL_CONTAINER_OF(m, struct layout, m);
     bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
@@ -90,8 +92,10 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
     return KL_OK;
 }
 
-/* ---- which step decides and delivers what ---- */
+/* ---- assigning conditions and columns to steps ---- */
 
+/* Assigns each WHERE condition to the last step whose relation it reads. A volatile condition is assigned to the final
+ * step. */
 static enum kl_rc place_conditions(struct layout *l) {
     const struct kl_query_block *q = l->q;
     for (size_t i = 0; i < q->n_relations; i++) {
@@ -109,8 +113,8 @@ static enum kl_rc place_conditions(struct layout *l) {
     return KL_OK;
 }
 
-/* Whether a query may run for each row before step i, rather than once for all. One that gathers rows would do so
- * again for each outer row with the same values: there have to be few of those, or each with other values. */
+/* Returns true if the query of step i may run once per outer row instead of once in total. A query that groups rows
+ * would repeat that work for outer rows with equal values, so the outer rows must be few or have distinct values. */
 static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_block *inner, kl_relation_set before) {
     const struct kl_relation *first = l->q->relations[0];
     bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
@@ -118,7 +122,8 @@ static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_b
     return inner->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
 }
 
-/* The outputs of the query are the variables that the step delivers. */
+/* Replaces the outputs of a relation's query with exactly the variables in v, which are those that the step
+ * delivers. */
 static enum kl_rc choose_outputs(
     struct kl_planner *p, const struct kl_relation *r, const struct variables *v, struct kl_select *sel) {
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, v->n + 1);
@@ -138,7 +143,8 @@ static enum kl_rc choose_outputs(
     return KL_OK;
 }
 
-/* Of a UNION ALL under ORDER BY and LIMIT, each query needs to bring only its own first rows. */
+/* Pushes the outer ORDER BY and LIMIT down into one operand of a UNION ALL, because each operand needs to return only
+ * its own first rows. */
 static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, struct kl_select *inner) {
     const struct kl_select *sel = &l->q->select;
     struct kl_order_key *order = KL_ARENA_ARRAY(&l->m.p->scratch, struct kl_order_key, sel->n_order + 1);
@@ -161,6 +167,8 @@ static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, stru
     return KL_OK;
 }
 
+/* Lays out the queries of step i, and records their outer parameters as variables that must be available to the
+ * step. */
 static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_block **inner) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -195,8 +203,8 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     return KL_OK;
 }
 
-/* ret: copies of the step's queries, with the conditions that they can decide. If one query of a UNION cannot decide
- * them all, they are asked again outside. */
+/* Stores copies of the queries of step i in `ret`, and pushes the step's conditions down into them. If any operand of a
+ * UNION cannot evaluate all of the conditions, the step evaluates them again. */
 static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set before, struct kl_query_block **ret) {
     const struct kl_relation *r = l->q->relations[i];
     struct kl_conditions all = l->on[i];
@@ -212,6 +220,8 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
     return KL_OK;
 }
 
+/* Determines the variables that step i must deliver, with those that its own conditions read first. Also lays out the
+ * step's queries. */
 static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set before) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -236,7 +246,8 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
 
 /* ---- steps ---- */
 
-/* Those that run a subquery come last, and only for rows that the others let through. */
+/* Maps conditions to slots and combines them with AND. Conditions that run a subquery come last, so that they are
+ * evaluated only for rows that pass the others. */
 static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const struct kl_expr **ret) {
     struct kl_planner *p = l->m.p;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
@@ -254,6 +265,7 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     return KL_OK;
 }
 
+/* Fills in step i: assigns slots to the variables that it delivers, and maps its outer parameters and conditions. */
 static enum kl_rc fill_step(struct layout *l, size_t i) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -284,7 +296,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     return map_conditions(l, l->filter[i], &step->filter);
 }
 
-/* The first step is asked for the leading keys of ORDER BY that are its own, and is told of LIMIT. */
+/* Chooses the access path of a table step. For the first step, the choice also considers LIMIT and the leading ORDER BY
+ * keys that read only this step's columns. */
 static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
     struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
     struct kl_access_input in = {.as_of = p->top->ctx->as_of,
@@ -321,7 +334,7 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
     return KL_OK;
 }
 
-/* All but the paths. */
+/* Builds the select and its steps for one join order, except for the access paths. */
 static enum kl_rc make_select(
     struct kl_planner *p, const struct kl_join_order *order, struct variables *given, struct kl_select **ret) {
     const struct kl_query_block *q = &order->query;
@@ -355,6 +368,7 @@ static enum kl_rc make_select(
     return KL_OK;
 }
 
+/* Chooses the access paths of a select's steps, and adds the steps to the plan. */
 static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     for (size_t i = 0; i < sel->n_steps; i++) {
         struct kl_step *step = (struct kl_step *)&sel->steps[i];
@@ -362,7 +376,7 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
         KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
         sel->n_order_slots = sel->n_filter_slots = step->first + step->n_filter_slots;
     }
-    /* The last step leaves the other slots for the rows that are sent. */
+    /* The last step reads its filter and sort slots first, and the other slots only for rows that are returned. */
     sel->staged = sel->n_steps > 0 && sel->stages == NULL;
     for (size_t i = 0; sel->staged && i < sel->n_order; i++) {
         sel->n_order_slots = KL_MAX(sel->n_order_slots, kl_expr_slots_read(sel->order[i].expr));
@@ -370,7 +384,8 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     return KL_OK;
 }
 
-/* A table that is all that is left, as of a view, is read as if the statement had named it. */
+/* Converts a select with a single table step, such as a flattened view, to a plan that reads the table directly,
+ * without steps. */
 static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
     const struct kl_step *step = sel->steps;
     struct kl_binder *b = p->top;
@@ -386,6 +401,8 @@ static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
     return kl_sql__choose_select_access(b, sel, p->err);
 }
 
+/* Simplifies a query and builds one select for each of its join orders, linked through `other`. The query's outer
+ * parameters are added to `outer_params`. */
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
     struct variables *given, struct kl_select **ret) {
     struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_STARTS_MAX);
@@ -395,7 +412,7 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
     KL_TRY(orders != NULL ? kl_planner__new_query(p, q, &simple) : kl_sql__no_room(p->err));
     KL_TRY(kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
-    /* Other starts give way when steps get scarce. */
+    /* Alternative join orders are dropped once the plan has used half of its step limit. */
     for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
         KL_TRY(make_select(p, &orders[i], given, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
@@ -426,9 +443,10 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     struct kl_laid_out made;
     KL_TRY(step != NULL ? kl_planner__new_query(p, q, &whole) : kl_sql__no_room(p->err));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
-    for (size_t c = 0; c <= q->select.n_output; c++) { /* with the one that is TRUE */
+    for (size_t c = 0; c <= q->select.n_output; c++) { /* includes the marker column that is always TRUE */
         struct kl_expr *column;
-        KL_TRY(kl_planner__variable(p, r, c, KL_TYPE(BOOLEAN), true, &column)); /* only its number counts */
+        /* the type is irrelevant; only the column number is used */
+        KL_TRY(kl_planner__variable(p, r, c, KL_TYPE(BOOLEAN), true, &column));
         KL_TRY(add_variable(&all, column));
     }
     KL_TRY(choose_outputs(p, r, &all, &whole->select));

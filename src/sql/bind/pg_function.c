@@ -1,4 +1,5 @@
-/* What the catalog's relations and functions need of SQL: the list of pg_functions.def, keywords, names in a text. */
+/* SQL support for the pg_catalog relations and functions: the entries of pg_functions.def, the list of keywords, and
+ * the column names in a stored expression. */
 #include "sql/bind/binder.h"
 
 #include <ctype.h>
@@ -28,8 +29,8 @@ const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f) {
 
 size_t kl_sql__pg_function_place(const struct kl_pg_function *fn) { return (size_t)(fn - functions); }
 
-/* The parser's library has no list of its keywords, but one of its tokens, "ABORT_P", and a scanner that tells which
- * of these words are keywords. */
+/* libpg_query exports no list of keywords, but it does export token names such as "ABORT_P". These names are passed to
+ * its scanner, which reports the ones that are keywords. */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx) {
     const ProtobufCEnumDescriptor *tokens = &pg_query__token__descriptor;
     struct kl_buf words = {0};

@@ -1,4 +1,4 @@
-/* PostgreSQL's parse tree: questions about a node, and new nodes. */
+/* Helpers for creating and inspecting nodes of PostgreSQL's parse tree. */
 #include "sql/bind/binder.h"
 
 PgQuery__Node *kl_pg__new_node(struct kl_arena *a, PgQuery__Node__NodeCase kind) {
@@ -256,7 +256,7 @@ bool kl_pg__any(const PgQuery__Node *n, bool (*is)(const PgQuery__Node *n)) {
 const PgQuery__AExpr *kl_pg__search(const PgQuery__Node *n) {
     const PgQuery__AExpr *e = n->node_case == PG_QUERY__NODE__NODE_A_EXPR ? n->a_expr : NULL;
     const char *op = e && e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP ? kl_pg__string(e->name[e->n_name - 1]) : NULL;
-    return op && strcmp(op, "@@") == 0 && e->lexpr ? e : NULL; /* -x has one side */
+    return op && strcmp(op, "@@") == 0 && e->lexpr ? e : NULL; /* a prefix operator such as -x has no left operand */
 }
 
 bool kl_pg__same_name(const char *a, const char *b) { return kl_slice_ieq_str(kl_slice_str(a), b); }

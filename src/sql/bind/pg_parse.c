@@ -1,17 +1,18 @@
-/* PostgreSQL's parser, and what its grammar does not have: TRY_CAST(x AS type), which is NULL where the cast would
- * fail.
+/* Wraps PostgreSQL's parser and adds TRY_CAST(x AS type), which returns NULL if the cast would fail.
  *
- * The parser reads a copy with CAST, padded so that every position stays. Afterwards the casts that stand where
- * TRY_CAST was written are marked in the tree, by a flag of their type that no cast has otherwise (%TYPE). */
+ * The parser reads a copy of the text in which TRY_CAST is replaced with CAST, padded with spaces to preserve all
+ * positions. The casts at those positions are then marked in the tree by setting the %TYPE flag of their type name,
+ * which is otherwise never set in a cast. */
 #include "sql/bind/scope.h"
 
 #include <protobuf-c/protobuf-c.h>
 #include <stdlib.h>
 
 #define WORD "TRY_CAST"
-#define MAX_WALK 4096 /* levels of messages; PostgreSQL's own limit is below */
+#define MAX_WALK 4096 /* maximum nesting of protobuf messages to traverse; PostgreSQL's own limit is lower */
 
-/* A copy with CAST in place of TRY_CAST, for free(); NULL when there is none. */
+/* Returns a copy of the text with CAST in place of every TRY_CAST, or NULL if there is no TRY_CAST. The caller frees
+ * the copy. */
 static char *without_try(const char *text) {
     char *copy = NULL;
     struct kl_lexer s;
@@ -31,11 +32,12 @@ static char *without_try(const char *text) {
     return copy;
 }
 
+/* Returns true if the CAST keyword at byte offset `cast` was written as TRY_CAST in the original text. */
 static bool stood_at(const char *text, size_t len, int cast) {
     return cast >= 4 && (size_t)cast + 4 <= len && strncasecmp(text + cast - 4, WORD, 8) == 0;
 }
 
-/* Visits every message of a tree that is of one kind. */
+/* A traversal that calls `visit` for every protobuf message of one type in a parse tree. */
 struct walk {
     const ProtobufCMessageDescriptor *kind;
     void (*visit)(void *ctx, ProtobufCMessage *m);
@@ -44,6 +46,7 @@ struct walk {
 
 static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned depth);
 
+/* Traverses the messages in one field of message m. Scalar fields and inactive members of a oneof are skipped. */
 static void walk_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, const struct walk *w, unsigned depth) {
     char *base = (char *)m + f->offset;
     if (f->type != PROTOBUF_C_TYPE_MESSAGE) {
@@ -106,7 +109,7 @@ void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts) {
     walk_message((ProtobufCMessage *)&s->base, &(struct walk){&pg_query__range_var__descriptor, count_name, &n}, 0);
 }
 
-/* Its positions count characters. */
+/* Converts a 1-based character position, as the parser reports it, to a 1-based byte position. */
 static int byte_position(const char *text, int chars) {
     const struct kl_slice all = kl_slice_str(text);
     size_t at = 0;
@@ -140,10 +143,10 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
 }
 
 struct relations {
-    struct kl_map ctes; /* their names */
+    struct kl_map ctes; /* the names of all common table expressions in the query */
     kl_visit_relation *visit;
     void *ctx;
-    const PgQuery__RangeVar *current; /* during a visit */
+    const PgQuery__RangeVar *current; /* the node being visited; valid only during the callback */
 };
 
 static void note_cte(void *ctx, ProtobufCMessage *m) {
@@ -176,14 +179,14 @@ enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, voi
 }
 
 struct mention {
-    uint8_t parts; /* of its name; 0: none begins here */
+    uint8_t parts; /* number of dotted parts in the table name, or 0 if no reference starts at this byte */
     bool has_alias;
 };
 struct mentions {
     struct relations relations;
     const struct kl_cat *cat;
     const struct kl_table *view, *table;
-    struct mention *at; /* for each byte of the view's text */
+    struct mention *at; /* one entry for each byte of the view's SQL text */
 };
 
 static void note_mention(void *ctx, struct kl_slice ns, struct kl_slice name) {

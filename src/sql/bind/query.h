@@ -1,34 +1,39 @@
-/* A query with several relations or with subqueries, between its text and its steps (docs/adr/064).
+/* The intermediate representation of a query with several relations or with subqueries, between the parse tree and the
+ * plan's steps (docs/adr/064).
  *
- *     bind_from.c, bind_link.c            clauses become a struct kl_query_block; scope.c has the names in sight
- *     simplify.c                          rewrites it into one that is cheaper to run
- *     join_order.c                        finds up to three orders for its relations
- *     layout.c                            makes steps (plan/step.h) of each order
+ *     bind_from.c, bind_link.c    turn the clauses into a struct kl_query_block; scope.c resolves names
+ *     simplify.c                  rewrites the query into an equivalent one that is cheaper to run
+ *     join_order.c                finds up to three join orders
+ *     layout.c                    builds the steps (plan/step.h) for each join order
  *
- * Expressions are bound once, over *variables*: slots whose number says which column of which relation they are, the
- * same in all queries of the statement. So a condition can move into another query as it is, and a column of an outer
- * query needs no special form. The layout copies expressions, and gives each variable its place in the row or among
- * the given values.
+ * Expressions are bound once, over *variables*. A variable is a slot whose number identifies a relation and a column,
+ * and is the same in all queries of the statement. A condition can therefore move into another query unchanged, and a
+ * column of an outer query needs no special representation. The layout phase copies the expressions and maps each
+ * variable to a slot of the row or to an outer parameter.
  *
- * Any error on the way leaves the statement to DuckDB, whose printer says what is wrong with it. */
+ * If any phase fails, the statement falls back to DuckDB, whose printer reports any error in the statement. */
 #ifndef KL_SQL_BIND_QUERY_H
 #define KL_SQL_BIND_QUERY_H
 
 #include "sql/bind/binder.h"
 #include "sql/plan/step.h"
 
-#define KL_RELATIONS_MAX 128      /* of a statement */
-#define KL_QUERY_RELATIONS_MAX 32 /* of one query */
-#define KL_ARMS_MAX 16            /* queries of one UNION */
+#define KL_RELATIONS_MAX 128      /* maximum number of relations in a statement */
+#define KL_QUERY_RELATIONS_MAX 32 /* maximum number of relations in one query block */
+#define KL_ARMS_MAX 16            /* maximum number of queries in one UNION */
 #define KL_STARTS_MAX 3
 
-/* Bit n is relation n of the statement. */
+/* A set of relations, in which bit n represents relation n of the statement. */
 typedef unsigned __int128 kl_relation_set;
 
-/* Column c of a table is its column c, then _seq and _deleted; of a query its output c, then one that is TRUE. */
+/* Returns the variable for a column of a relation. A table has its declared columns, then _seq and _deleted. A query
+ * has its outputs, then a marker column that is always TRUE. */
 static inline unsigned kl_variable(unsigned relation, size_t column) { return relation << 16 | (unsigned)column; }
+/* Returns the number of the relation that a variable belongs to. */
 static inline unsigned kl_variable_relation(unsigned variable) { return variable >> 16; }
+/* Returns the column number of a variable within its relation. */
 static inline unsigned kl_variable_column(unsigned variable) { return variable & 0xffff; }
+/* Returns true if the variable belongs to one of the relations in `set`. */
 static inline bool kl_variable_is_of(unsigned variable, kl_relation_set set) {
     return set >> kl_variable_relation(variable) & 1;
 }
@@ -36,14 +41,16 @@ static inline bool kl_variable_is_of(unsigned variable, kl_relation_set set) {
 struct kl_condition {
     struct kl_expr *expr;
     kl_relation_set reads;
-    const struct kl_semi_join *semi; /* IN or EXISTS that can be turned round; else NULL */
+    /* the equivalent join, if the condition is an IN or EXISTS whose subquery can be read first; otherwise NULL */
+    const struct kl_semi_join *semi;
 };
-/* All of them have to be true. A list that is copied by value and then added to leaves the original alone. */
+/* A conjunction of conditions. Appending allocates a new array, so adding to a copy never changes the original list. */
 struct kl_conditions {
     const struct kl_condition *list;
     size_t n;
 };
-/* A join with `keys`, which has the values of the subquery once each, finds the same rows as the condition. */
+/* A join that is equivalent to an IN or EXISTS condition. `keys` returns the distinct values of the subquery, and
+ * `join_conditions` compares them with the outer rows. */
 struct kl_semi_join {
     const struct kl_relation *keys;
     struct kl_conditions ties;
@@ -53,155 +60,184 @@ struct kl_relation {
     unsigned number;
     struct kl_slice name;
     struct kl_table *table;
-    const struct kl_query_block *query; /* where table is NULL */
-    const struct kl_query_block **more; /* the queries after that one; the next three as in struct kl_step */
+    const struct kl_query_block *query; /* the query that produces the rows, if `table` is NULL */
+    /* further queries of a set operation; the next three fields are as in struct kl_step */
+    const struct kl_query_block **more;
     size_t n_more;
     enum kl_set_operation operation;
     bool is_distinct;
-    bool is_recursive;               /* more[0] reads the variables of this relation */
-    const struct kl_step_list *list; /* the query's row is spread out */
-    const struct kl_step *shared;    /* the query has been laid out, as it is */
-    bool is_join;             /* the query has no columns of its own: it hands on the variables of its relations */
-    kl_relation_set provides; /* whose variables its rows have */
-    kl_relation_set needs;    /* that the query reads outside itself */
-    struct kl_conditions on;  /* of a LEFT JOIN */
+    bool is_recursive; /* true for a recursive WITH item, in which more[0] reads the variables of this relation */
+    /* set if the query's single row is expanded into many rows, as for VALUES or a set-returning function */
+    const struct kl_step_list *list;
+    /* the step that materializes the query, if the query is shared and therefore already laid out */
+    const struct kl_step *shared;
+    bool is_join; /* true if the query has no outputs of its own and instead exposes the variables of its relations */
+    kl_relation_set provides; /* the relations whose variables are available in this relation's rows */
+    kl_relation_set needs;    /* the outer relations that the query reads */
+    struct kl_conditions on;  /* ON conditions, if the relation is the right side of a LEFT JOIN */
 };
 
 struct kl_query_block {
     const struct kl_relation *relations[KL_QUERY_RELATIONS_MAX];
     size_t n_relations;
     kl_relation_set provides;
-    kl_relation_set left;       /* the numbers of those that are the right side of a LEFT JOIN */
-    struct kl_conditions where; /* and ON of inner joins */
-    struct kl_select select;    /* outputs, groups, order and limit */
+    kl_relation_set left;       /* the relations that are the right side of a LEFT JOIN */
+    struct kl_conditions where; /* conditions from WHERE and from the ON clauses of inner joins */
+    struct kl_select select;    /* the outputs, grouping, order and limit of the query */
     bool is_volatile;
 };
 
-/* What all queries of one statement share. */
+/* Planning state that all queries of one statement share. */
 struct kl_planner {
     struct kl_binder *top;
-    struct kl_expr_builder *eb; /* in the plan's arena */
-    struct kl_arena scratch;    /* for all that the plan does not keep */
+    struct kl_expr_builder *eb; /* expression builder that allocates in the plan's arena */
+    struct kl_arena scratch;    /* arena for temporary data that does not become part of the plan */
     struct kl_err *err;
     struct kl_relation *relations[KL_RELATIONS_MAX];
     unsigned n_relations;
-    const struct kl_guard *guards[KL_RELATIONS_MAX]; /* by relation */
-    size_t work;                                     /* nodes visited so far */
-    size_t repeated;                                 /* nodes that have taken the place of a column */
-    uint8_t uses;                                    /* enum kl_plan_uses */
+    const struct kl_guard *guards[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
+    size_t work;                                     /* number of nodes visited so far; limited by kl_planner__charge */
+    size_t repeated; /* number of expression nodes that have been substituted for column references */
+    uint8_t uses;    /* enum kl_plan_uses flags of the statement */
     unsigned n_shared;
     bool has_series;
-    const char *stack; /* where it stood at the beginning */
-    /* Binds the WHERE of a scope, whose subqueries have a FROM in their turn. */
+    const char *stack; /* stack frame address when planning started, used to limit the recursion depth */
+    /* Binds the WHERE clause of a scope. This is a callback because the clause's subqueries have FROM clauses of their
+     * own, which makes bind_from.c and bind_link.c mutually recursive. */
     enum kl_rc (*bind_where)(struct kl_select_scope *s, const PgQuery__Node *where);
 };
 
 /* ---- query.c ---- */
+/* Fails with KL_E_UNSUPPORTED, so that the statement falls back to DuckDB. `what` names the unsupported construct. */
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what);
-/* Derived tables and items of WITH that name each other multiply. KL_E_UNSUPPORTED: it has been too much. */
+/* Adds `work` to the planning cost, and fails with KL_E_UNSUPPORTED if a limit is exceeded. The limit is needed because
+ * derived tables and WITH items that refer to each other multiply the work. */
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work);
-/* e takes the place of a column, and will be evaluated there once more. The next charge says if that was too much. */
+/* Records that e replaces a column reference and will be evaluated one more time. The next kl_planner__charge call
+ * enforces the limit on such repetition. */
 void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e);
+/* Creates a query block in the scratch arena. It is a shallow copy of `like`, or empty if `like` is NULL. */
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret);
-/* Of a table, or else of a query. */
+/* Creates a relation for table t, or for query q if t is NULL, and assigns the next relation number to it. */
 enum kl_rc kl_planner__new_relation(
     struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret);
-/* The relations of q as one. */
+/* Creates a single relation that wraps the join of the relations in q and exposes their variables. */
 enum kl_rc kl_planner__new_join(struct kl_planner *p, const struct kl_query_block *q, struct kl_relation **ret);
+/* Creates an expression that reads the variable for a column of relation r. It is allocated in the scratch arena. */
 enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *r, size_t column, struct kl_type type,
     bool nullable, struct kl_expr **ret);
 
+/* Appends relation r to q, as the right side of a LEFT JOIN if `left` is set. */
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left);
-/* Adds the relations and conditions of another query. */
+/* Appends the relations and WHERE conditions of `from` to q. */
 enum kl_rc kl_query__merge(struct kl_planner *p, struct kl_query_block *q, const struct kl_query_block *from);
+/* Returns true if r is the right side of a LEFT JOIN in q. */
 static inline bool kl_query__is_left(const struct kl_query_block *q, const struct kl_relation *r) {
     return q->left >> r->number & 1;
 }
-/* Each row of its FROM and WHERE is one of its answer. */
+/* Returns true if the query has no aggregates, grouping, windows, DISTINCT, LIMIT or OFFSET, so that every row from
+ * FROM and WHERE becomes one result row. */
 static inline bool kl_query__is_plain(const struct kl_query_block *q) {
     const struct kl_select *s = &q->select;
     return s->n_aggs == 0 && s->stages == NULL && s->limit == NULL && s->offset == NULL;
 }
-bool kl_query__has_one_row(const struct kl_query_block *q); /* aggregates without groups: at most */
-/* Its rows are those of one query. */
+
+/* Returns true if the query aggregates without GROUP BY, and therefore returns at most one row. */
+bool kl_query__has_one_row(const struct kl_query_block *q);
+/* Returns true if the relation is defined by a single query, rather than by a table, a set operation or a list. */
 static inline bool kl_relation__is_query(const struct kl_relation *r) {
     return r->query != NULL && r->n_more == 0 && r->list == NULL;
 }
-/* Its queries give all of their columns and rows, whatever is read of it. */
+/* Returns true if the relation's queries must produce all of their columns and rows, regardless of which ones are read.
+ * This applies to recursion, INTERSECT and EXCEPT. */
 static inline bool kl_relation__has_whole_rows(const struct kl_relation *r) {
     return r->is_recursive || r->operation != KL_SET_UNION;
 }
-/* The relations outside of it that it reads. */
+/* Returns in *ret the relations outside q that q reads. */
 enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set *ret);
 
-/* AND is taken apart. */
+/* Appends e to the list as separate conditions, one for each operand of a top-level AND. A constant TRUE is omitted. */
 enum kl_rc kl_conditions__add(struct kl_planner *p, struct kl_conditions *to, const struct kl_expr *e);
+/* Replaces *to with a new list in the scratch arena that holds its conditions followed by `more`. */
 enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to, struct kl_conditions more);
+/* Returns the set of relations that the conditions read. */
 kl_relation_set kl_conditions__reads(struct kl_conditions c);
 
-kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e); /* e may be NULL */
-/* Values of the two types are equal when, and only when, one cast to the other's type is. */
+/* Returns the set of relations that e reads. e may be NULL. */
+kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e);
+/* Returns true if values of the two types are equal exactly when they are equal after casting one to the other's
+ * type. */
 bool kl_sql__is_same_order(struct kl_type a, struct kl_type b);
 
-/* Copies expressions with other nodes in place of their variables. Parts without any are shared. */
+/* A transformation that copies expressions and replaces each variable with the result of the `variable` callback.
+ * Unchanged subexpressions are shared with the original. */
 struct kl_mapping {
     struct kl_planner *p;
     enum kl_rc (*variable)(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret);
-    bool is_kept; /* the lists of a select are copied into the plan */
+    bool is_kept; /* true if the arrays of a select are copied into the plan's arena instead of the scratch arena */
 };
-enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **e); /* *e may be NULL */
-/* Its order first, then all others. The arrays of *s are replaced by copies. */
+/* Replaces *e, which may be NULL, with its mapped copy. */
+enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **e);
+/* Maps the ORDER BY keys of a select first, and then its other expressions. The arrays in *s are replaced with
+ * copies. */
 enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s);
 
 /* ---- join_order.c ---- */
-/* How few rows of a relation have to be read, best first. */
+/* Classifies how many rows of a relation have to be read, from fewest to most. */
 enum kl_reach {
-    KL_REACH_ONE,    /* by a unique key */
-    KL_REACH_FEW,    /* by equalities on an index */
-    KL_REACH_RANGE,  /* by a list or a range of an index */
-    KL_REACH_HASHED, /* all, once; then by an equality with an earlier relation */
+    KL_REACH_ONE,    /* at most one row, found by a unique key */
+    KL_REACH_FEW,    /* a few rows, found by equalities on an index */
+    KL_REACH_RANGE,  /* the rows in a value list or range of an index */
+    KL_REACH_HASHED, /* all rows are read once, and then looked up by an equality with an earlier relation */
     KL_REACH_ALL,
 };
-/* By these conditions, when all relations but those of `unknown` have their rows. */
+/* Estimates how many rows of r must be read under conditions c, assuming that the current rows of all relations except
+ * those in `unknown` are available. */
 enum kl_reach kl_sql__reach(
     struct kl_planner *p, const struct kl_relation *r, struct kl_conditions c, kl_relation_set unknown);
 
 struct kl_join_order {
-    struct kl_query_block query; /* with its relations in that order */
-    enum kl_reach start;         /* of the first one */
-    bool ends_early;             /* an index of the first one has the order, and there is a LIMIT */
-    bool has_product;            /* a later one is read whole for each row before it */
+    struct kl_query_block query; /* a copy of the query with its relations in join order */
+    enum kl_reach start;         /* estimate of how many rows of the first relation are read */
+    bool ends_early;  /* true if the query has a LIMIT and an index of the first relation provides the sort order */
+    bool has_product; /* true if a later relation is read in full for every row of the preceding relations */
     double cost;
 };
-/* ret: KL_STARTS_MAX of them, the likeliest first; at least one. */
+/* Stores between 1 and KL_STARTS_MAX join orders in `ret`, lowest estimated cost first, and their number in *ret_n. */
 enum kl_rc kl_sql__order_joins(
     struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n);
 
 /* ---- simplify.c ---- */
+/* Rewrites q in place into an equivalent query that is cheaper to run. */
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);
-/* Moves those of the conditions into `inner`, a copy of one of r's queries, that can be decided there. `before`: the
- * relations that are read earlier; conditions that read them move only if `may_repeat` the query for each row. */
+/* The target of a condition pushdown. `inner` is a copy of one of the queries of r, and `before` is the set of
+ * relations that are read earlier. Conditions that read those relations make the query run once per outer row, so they
+ * are pushed down only if `may_repeat` is set or the query already depends on those relations. */
 struct kl_push {
     const struct kl_relation *r;
     struct kl_query_block *inner;
     kl_relation_set before;
     bool may_repeat;
 };
+/* Moves the conditions in *c that can be evaluated inside to->inner into its WHERE. The other conditions remain in
+ * *c. */
 enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *to, struct kl_conditions *c);
 
-/* Whether a condition of `filter` drops every row that the LEFT JOIN with r finds. */
+/* Returns true if a condition in `filter` rejects every row that the LEFT JOIN with r matches, so that only unmatched
+ * rows remain. */
 bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filter);
 
 /* ---- layout.c ---- */
 struct kl_laid_out {
     struct kl_select *select;
-    struct kl_expr **given; /* variables of outer queries */
+    struct kl_expr **given; /* variables of outer queries, which are passed to the select as outer parameters */
     size_t n_given;
 };
+/* Simplifies a nested query, chooses its join orders, and adds the steps for each order to the plan. */
 enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret);
-/* For kl_relation.shared, of a query that reads nothing outside itself. */
+/* Lays out an uncorrelated query as a step that runs once, for use in kl_relation.shared. */
 enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_block *q, const struct kl_step **ret);
-/* The statement's own query becomes the plan. */
+/* Lays out the statement's top-level query and stores it in the plan. */
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q);
 
 #endif

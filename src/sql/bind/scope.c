@@ -1,17 +1,18 @@
-/* Finding columns and relations by name, in a scope and in those around it. */
+/* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
 
 #include <strings.h>
 
 #define COLUMNS_MAX 4096
-#define NAME_BYTES 63 /* PostgreSQL's parser cuts longer ones */
+#define NAME_BYTES 63 /* PostgreSQL's parser truncates identifiers to this length */
 
 static bool is_named(const char *stored, const char *written) {
     return stored != NULL && written != NULL && strncasecmp(stored, written, NAME_BYTES) == 0;
 }
 
-/* ---- adding ---- */
+/* ---- adding items ---- */
 
+/* Reallocates the scope's column list with space for `more` additional columns. */
 static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
     const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
@@ -39,7 +40,8 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
 
 /* ---- USING ---- */
 
-/* How many columns of that stretch have the name; *ret: the place of one. */
+/* Returns the number of columns with this name at indexes `from` to `to` - 1, and stores the index of the last match in
+ * *ret. */
 static size_t count_named(const struct kl_select_scope *s, size_t from, size_t to, const char *name, size_t *ret) {
     size_t n = 0;
     s->p->work += (to - from) / 8;
@@ -52,6 +54,8 @@ static size_t count_named(const struct kl_select_scope *s, size_t from, size_t t
     return n;
 }
 
+/* Merges the two columns at the indexes in `at` into one USING column, and adds their equality to *on. The merged
+ * column comes from the left side, or from the right side in a RIGHT JOIN. */
 static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool is_right, struct kl_conditions *on,
     const struct kl_scope_column **ret) {
     const struct kl_scope_column *l = s->columns[at[0]], *r = s->columns[at[1]];
@@ -63,7 +67,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     }
     KL_TRY(kl_expr__compare(s->p->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->p->err));
     *ret = is_right ? r : l;
-    if (a.id != b.id) { /* it has the wider type */
+    if (a.id != b.id) { /* for different integer types, the merged column has the wider one */
         struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
         KL_TRY(wider != NULL && kl_type_common(a, b, &a) ? KL_OK : kl_sql__no_room(s->p->err));
         wider->shown = (struct kl_sink_col){.name = (*ret)->shown.name, .type = a};
@@ -73,8 +77,8 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     return kl_conditions__add(s->p, on, equal);
 }
 
-/* A pair stands where its left column stood. PostgreSQL puts it first, but views know their columns by position, and
- * DuckDB may have to answer in place of the steps. */
+/* A merged column takes the position of its left column. PostgreSQL moves it to the front, but views identify their
+ * columns by position, and the order must be the same if DuckDB runs the query instead. */
 enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on) {
     size_t n = r, end = s->n_columns;
@@ -97,9 +101,10 @@ enum kl_rc kl_scope__merge_columns(
     return KL_OK;
 }
 
-/* ---- finding ---- */
+/* ---- looking up names ---- */
 
-/* By the first n names of the reference. One that is spelled the same comes first, however far out it is. */
+/* Returns the FROM item that the first n parts of a reference name, or NULL. An exact-case match in any enclosing scope
+ * takes precedence over a case-insensitive one. */
 static const struct kl_scope_item *find_item(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, size_t n) {
     const char *name = kl_pg__string(ref->fields[n - 1]), *ns = n > 1 ? kl_pg__string(ref->fields[n - 2]) : NULL;
     const struct kl_scope_item *found = NULL;
@@ -117,7 +122,8 @@ static const struct kl_scope_item *find_item(const struct kl_select_scope *s, co
     return found;
 }
 
-/* Returns how many there are. */
+/* Resolves a column reference in the innermost scope that has a match, and returns the number of matches. *ret is
+ * meaningful only if that number is 1. */
 static size_t find_column(
     const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column **ret) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);

@@ -1,4 +1,4 @@
-/* What names mean in one SELECT of a statement that has several relations or subqueries. */
+/* Name resolution for one SELECT of a statement that has several relations or subqueries. */
 #ifndef KL_SQL_BIND_SCOPE_H
 #define KL_SQL_BIND_SCOPE_H
 
@@ -6,43 +6,48 @@
 
 struct kl_scope_column {
     struct kl_sink_col shown;
-    struct kl_expr *expr; /* a variable; of a derived table that was flattened, or of USING, any expression */
+    struct kl_expr *expr; /* usually a variable, but any expression for a flattened derived table or a USING column */
     const struct kl_enum *enum_type;
-    bool is_system; /* _seq, _deleted */
+    bool is_system; /* true for _seq and _deleted */
 };
-/* An item of FROM, by its name. */
+/* A named item of a FROM clause. */
 struct kl_scope_item {
     const char *name;
-    const struct kl_table *table; /* if that is its name: it may then have its namespace in front */
+    /* the table or view, if the item has no alias; its name may then be qualified with a namespace */
+    const struct kl_table *table;
     struct kl_scope_column *columns;
     size_t n_columns;
-    const struct kl_scope_column *value; /* of a function with one column, which its name stands for; else NULL */
-    struct kl_expr *marker; /* NULL only where a LEFT JOIN has found no row; is NULL itself if there is no such join */
+    /* for a function with one column, the column that the item's name refers to; otherwise NULL */
+    const struct kl_scope_column *value;
+    /* expression that is NULL exactly when a LEFT JOIN found no row; a NULL pointer if the item is not outer-joined */
+    struct kl_expr *marker;
 };
-/* An item of WITH RECURSIVE while its query is bound. */
+/* State of a WITH RECURSIVE item while its query is being bound. */
 struct kl_scope_recursion {
-    const struct kl_select_scope *arm; /* the only one that may read it; NULL: none yet */
+    /* the only UNION arm that may refer to the item, or NULL until that arm is bound */
+    const struct kl_select_scope *arm;
     const struct kl_relation *relation;
     struct kl_scope_item row;
     bool is_read;
 };
-/* What has become of an item of WITH. */
+/* Usage counts of a WITH item, and its materialized form if it has one. */
 struct kl_scope_with_use {
-    unsigned n_named; /* in the text; 0: not counted */
+    unsigned n_named; /* number of references in the statement's text, or 0 if they were not counted */
     unsigned n_bound;
-    const struct kl_step *shared; /* and then: */
+    /* the step that materializes the item, or NULL; the next two fields are valid only if it is set */
+    const struct kl_step *shared;
     const struct kl_query_block *query;
     struct kl_scope_item row;
 };
 struct kl_scope_with {
-    const struct kl_scope_with *next; /* those that its own query sees */
+    const struct kl_scope_with *next; /* the remaining WITH items, which are visible to this item's query */
     const PgQuery__CommonTableExpr *item;
     const struct kl_select_scope *outer;
     struct kl_scope_with_use *use;
-    const PgQuery__WithClause *recursive; /* its clause, if that says so */
-    struct kl_scope_recursion *self;      /* inside its own query */
+    const PgQuery__WithClause *recursive; /* the item's WITH clause if it is RECURSIVE, and otherwise NULL */
+    struct kl_scope_recursion *self;      /* recursion state; set only inside the item's own query */
 };
-/* Stretches of a scope's items and columns begin here. */
+/* A position in a scope's lists of items and columns, which marks the start of a range. */
 struct kl_scope_mark {
     size_t item, column;
 };
@@ -54,63 +59,73 @@ struct kl_select_scope {
     const struct kl_scope_with *withs;
     const PgQuery__SelectStmt *stmt;
     struct kl_query_block *query;
-    kl_relation_set own; /* all relations of its FROM */
+    kl_relation_set own; /* all relations in this SELECT's FROM clause */
     struct kl_scope_item items[KL_QUERY_RELATIONS_MAX];
     size_t n_items;
-    const struct kl_scope_column **columns; /* that need no qualifier, in the order of `*` */
+    /* the columns that can be referenced without a qualifier, in the order of `*` */
+    const struct kl_scope_column **columns;
     size_t n_columns;
-    struct kl_scope_mark visible;      /* ON sees its own join alone */
-    const PgQuery__FuncCall *set_call; /* in the select list, of a function that gives rows; or NULL */
-    struct kl_expr *set_value;         /* what it stands for */
+    /* first visible item and column; set while binding ON, which can refer only to its own join */
+    struct kl_scope_mark visible;
+    const PgQuery__FuncCall *set_call; /* the call of a set-returning function in the select list, or NULL */
+    struct kl_expr *set_value;         /* the expression that replaces set_call in the select list */
     bool has_outer_join;
     unsigned depth;
 };
 
 /* ---- scope.c ---- */
+/* Adds a copy of a FROM item to the scope and makes its columns visible. Fails with KL_E_UNSUPPORTED if its name is
+ * already in use. */
 enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item);
-/* USING and NATURAL: the columns from `l` on are those of the left side, from `r` on of the right one. Pairs become
- * one column, and their equalities are added to *on. */
+/* Applies USING or NATURAL. The columns of the left side start at index `l`, and those of the right side at `r`. Each
+ * matching pair is merged into one column, and its equality is added to *on. */
 enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on);
-/* NULL: there is none, or more than one. */
+/* Returns the column that a reference resolves to, or NULL if the reference is unknown or ambiguous. */
 const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
-/* For kl_binder.bind_column. */
+/* Implements kl_binder.bind_column by resolving the reference in b->scope. Fails with KL_E_UNSUPPORTED if it is unknown
+ * or ambiguous. */
 enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
-/* What `*` or `t.*` stands for in the select list. */
+/* Returns the columns that `*` or `t.*` expands to in the select list. The array is allocated in the scratch arena. */
 enum kl_rc kl_scope__star(
     struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n);
-/* The item whose whole row `t` or `t.*` is; NULL: the reference is something else. */
+/* Returns the FROM item for a whole-row reference (`t` or `t.*`), or NULL for any other reference. */
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
-/* The table that a slot is a column of, in any binder; NULL: of none. */
+/* Returns the table that a slot or variable belongs to, and its column in *ret_col. Works with or without b->scope.
+ * Returns NULL if the slot is not a table column. */
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col);
 
 /* ---- bind_list.c ---- */
 struct kl_list {
-    struct kl_query_block *query; /* and the rest as in struct kl_step_list */
+    /* single-row query that computes the list's inputs; the other fields are as in struct kl_step_list */
+    struct kl_query_block *query;
     size_t width;
     struct kl_type *types;
     enum kl_list_kind kind;
     struct kl_expr *next;
 };
+/* Binds a VALUES clause into *ret, which must be zeroed, and gives each column a common type. */
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
-/* A function whose rows a list can have. */
+/* A set-returning function that the native executor implements as a list. */
 struct kl_list_function {
     const char *name;
     enum kl_list_kind kind;
-    const char *columns[2]; /* NULL: they are named after the function or its alias */
-    bool gives_text;        /* in place of JSON */
+    const char *columns[2]; /* names of the result columns; NULL if they are named after the function or its alias */
+    bool gives_text;        /* true if the values are returned as TEXT instead of JSON */
 };
-/* NULL: the node is no plain call of one. */
+/* Returns the set-returning function that n calls, or NULL if n is not a plain call of such a function. */
 const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);
+/* Binds a call that kl_sql__list_function recognizes into *ret, which must be zeroed. */
 enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret);
 
 /* ---- pg_parse.c ---- */
-/* Adds, for each item of its WITH, how often a relation of that name stands anywhere in the statement. */
+/* Adds to counts[i] the number of unqualified references, anywhere in s, to the name of its i-th WITH item. */
 void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts);
 
 /* ---- bind_from.c ---- */
-/* Binds a SELECT inside the scope, which it sees. outer NULL: the statement's own. */
+/* Binds a SELECT that can refer to the names of the scope `outer`, which is NULL for the statement's top-level query.
+ * *ret is allocated in the scratch arena. */
 enum kl_rc kl_sql__bind_nested(
     struct kl_planner *p, struct kl_select_scope *outer, const PgQuery__SelectStmt *stmt, struct kl_query_block **ret);
 

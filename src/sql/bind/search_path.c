@@ -1,4 +1,5 @@
-/* search_path is read from the connection's settings, which travel with a statement to the server that runs it. */
+/* Parses search_path from the connection's settings. Those settings are forwarded with a statement to the node that
+ * runs it. */
 #include "sql/bind/search_path.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
@@ -23,7 +24,7 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
     }
     struct kl_arena arena;
     struct kl_slice text;
-    kl_arena_init(&arena, 1 << 20); /* no setting is long enough to fill it */
+    kl_arena_init(&arena, 1 << 20); /* large enough for the longest possible setting */
     if (kl_settings_get(s->connection->settings, KL_S("search_path"), &arena, &text, NULL) == KL_OK) {
         struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
         struct kl_lexer scan;

@@ -1,5 +1,6 @@
-/* The namespaces of a connection's search_path besides the session's own, which is the first that exists. A name that
- * the session's namespace does not have is looked for in these. What is made goes into the session's. */
+/* The namespaces in a connection's search_path other than the session's namespace, which is the first one in the path
+ * that exists. A name that is not found in the session's namespace is looked up in these. New objects are always
+ * created in the session's namespace. */
 #ifndef KL_SQL_BIND_SEARCH_PATH_H
 #define KL_SQL_BIND_SEARCH_PATH_H
 
@@ -10,9 +11,10 @@
 
 struct kl_search_path {
     size_t n;
-    const char *names[KL_SEARCH_PATH_MAX]; /* the catalog's, in the order of the path */
+    const char *names[KL_SEARCH_PATH_MAX]; /* namespace names in path order; the catalog owns the strings */
 };
-/* There are none over HTTP, and for the text of a view. */
+/* Fills *ret with the session's additional namespaces. The list is empty for HTTP requests and inside the query of a
+ * view. */
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret);
 
 #endif

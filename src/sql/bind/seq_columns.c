@@ -12,25 +12,26 @@
 
 #include <stdlib.h>
 
-#define STEPS_MAX (1 << 22) /* columns listed or searched, for one statement */
-#define COLUMN_STEPS 16     /* for listing one column */
-#define VIEW_BYTE_STEPS 8   /* for parsing one byte of a view */
+#define STEPS_MAX (1 << 22) /* maximum number of steps for listing and searching columns in one statement */
+#define COLUMN_STEPS 16     /* cost in steps of listing one column */
+#define VIEW_BYTE_STEPS 8   /* cost in steps of parsing one byte of a view */
 #define VIEW_DEPTH_MAX 64
 #define BY_NAME INT32_MIN
 
 struct column {
     const char *rel, *name;
-    int place;             /* in a select list, as in struct kl_seq_output; or BY_NAME */
-    bool is_seq;           /* it holds a _seq */
-    bool is_hidden;        /* the _seq of a table, which * omits */
-    bool is_neutral;       /* NULL or an integer constant, which can share a column with a _seq */
-    PgQuery__Node *source; /* the select list expression that produces it; NULL: it is not in this tree */
+    int place;       /* position in the select list, as in struct kl_seq_output, or BY_NAME */
+    bool is_seq;     /* true if the column holds a _seq */
+    bool is_hidden;  /* true for the _seq column of a table, which * omits */
+    bool is_neutral; /* true for NULL or an integer constant, which can share a column with a _seq */
+    /* the select list expression that produces the column, or NULL if that expression is not in this parse tree */
+    PgQuery__Node *source;
 };
 
 struct columns {
     struct column *at;
     size_t n, cap;
-    bool is_unordered; /* columns are missing or in another order, so positions are unknown */
+    bool is_unordered; /* true if columns are missing or reordered, so that their positions are unknown */
 };
 
 struct cte {
@@ -47,12 +48,12 @@ struct scope {
 
 struct pass {
     const struct kl_sql_ctx *ctx;
-    const struct kl_query_input *in; /* NULL in a view */
+    const struct kl_query_input *in; /* the statement being bound, or NULL inside a view */
     struct kl_arena *arena;
     size_t steps;
     unsigned view_depth;
     bool names_view;
-    bool failed; /* the steps or the memory are exhausted */
+    bool failed; /* true if the step limit or the memory budget is exhausted */
 };
 
 static bool is_seq(struct pass *p, const struct scope *s, PgQuery__Node *n);
@@ -125,7 +126,8 @@ static void add_check(PgQuery__Node *n) {
     n->func_call = f;
 }
 
-/* Checks a column where it is produced, because its use cannot be wrapped. */
+/* Adds the _seq check to the expression that produces a column. Used where the column's consumer cannot be wrapped in
+ * the check. */
 static void check_column(struct column *c) {
     if (c->is_seq && c->source != NULL) {
         const PgQuery__Node *n = c->source;
@@ -144,14 +146,14 @@ static void check_columns(struct columns *list) {
     }
 }
 
-/* Visits an expression that is stored or computed with. */
+/* Visits an expression whose value is stored or used in a computation, and adds the check if that value is a _seq. */
 static void compute(struct pass *p, const struct scope *s, PgQuery__Node *n) {
     if (is_seq(p, s, n)) {
         add_check(n);
     }
 }
 
-/* Visits an expression that is only compared, sorted or grouped by. */
+/* Visits an expression that is only compared, sorted or grouped by, so that a _seq value needs no check. */
 static void compare(struct pass *p, const struct scope *s, PgQuery__Node *n);
 
 static void compare_all(struct pass *p, const struct scope *s, PgQuery__Node *const *items, size_t n) {
@@ -172,7 +174,7 @@ static void compare(struct pass *p, const struct scope *s, PgQuery__Node *n) {
 
 typedef void visit_fn(struct pass *p, const struct scope *s, PgQuery__Node *n);
 
-/* Calls `visit` for the nearest nodes below a message. */
+/* Calls `visit` for the nearest descendant nodes of a protobuf message. */
 static void each_child(struct pass *p, const struct scope *s, ProtobufCMessage *m, visit_fn *visit) {
     const ProtobufCMessageDescriptor *d = m->descriptor;
     if (d == &pg_query__node__descriptor) { /* all fields of a node are one union of pointers */
@@ -213,7 +215,8 @@ static bool is_neutral(const struct pass *p, const PgQuery__Node *n) {
     return kl_pg__is_null(n) || kl_pg__is_integer(n);
 }
 
-/* Resolves a column reference. A reference to a whole row computes with all of its columns. */
+/* Returns true if a column reference resolves to a _seq. A whole-row reference counts as a computation on all of the
+ * row's columns, so their checks are added. */
 static bool column_is_seq(struct pass *p, const struct scope *scope, const PgQuery__ColumnRef *ref) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
     const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
@@ -241,8 +244,8 @@ static bool column_is_seq(struct pass *p, const struct scope *scope, const PgQue
     return false;
 }
 
-/* Visits the expressions of which one becomes the result, as in COALESCE. The result is a _seq unless another kind of
- * value can take its place. */
+/* Visits the alternatives of an expression such as COALESCE, and returns true if its result is a _seq. If other kinds
+ * of values are mixed in, the _seq alternatives are checked instead. */
 static bool choice_is_seq(struct pass *p, const struct scope *s, PgQuery__Node *const *items, size_t n) {
     bool *seq = KL_ARENA_ARRAY(p->arena, bool, n + 1), any = false, mixed = false;
     p->failed |= seq == NULL;
@@ -259,7 +262,7 @@ static bool choice_is_seq(struct pass *p, const struct scope *s, PgQuery__Node *
     return any && !mixed;
 }
 
-/* Visits a CASE expression. */
+/* Visits a CASE expression, and returns true if its result is a _seq. */
 static bool case_is_seq(struct pass *p, const struct scope *s, PgQuery__CaseExpr *c) {
     PgQuery__Node **results = KL_ARENA_ARRAY(p->arena, PgQuery__Node *, c->n_args + 1);
     if (results == NULL) {
@@ -282,14 +285,15 @@ static bool is_one_of(struct kl_slice name, const char *const *names) {
     return *names != NULL;
 }
 
-/* Visits a function call. Some aggregates and window functions return a value of their first argument. */
+/* Visits a function call, and returns true if its result is a _seq. This happens with aggregates and window functions
+ * that return a value of their first argument. */
 static bool call_is_seq(struct pass *p, const struct scope *s, PgQuery__FuncCall *f) {
     static const char *const selecting[] = {
         "min", "max", "first_value", "last_value", "nth_value", "lag", "lead", "any_value", NULL};
     struct kl_slice name = kl_sql__func_name(f);
     bool selects = is_one_of(name, selecting) && f->n_args > 0 && f->n_args < 3;
     compare(p, s, f->agg_filter);
-    for (size_t i = 0; i < f->n_agg_order; i++) { /* WITHIN GROUP computes with its sort keys */
+    for (size_t i = 0; i < f->n_agg_order; i++) { /* the sort keys of WITHIN GROUP are inputs of the computation */
         (f->agg_within_group ? compute : compare)(p, s, f->agg_order[i]->sort_by->node);
     }
     if (f->over != NULL) {
@@ -301,7 +305,7 @@ static bool call_is_seq(struct pass *p, const struct scope *s, PgQuery__FuncCall
     return selects && is_seq(p, s, f->args[0]);
 }
 
-/* Visits an operator. Only NULLIF can return a _seq. */
+/* Visits an operator expression, and returns true if its result is a _seq. Only NULLIF can return one. */
 static bool operator_is_seq(struct pass *p, const struct scope *s, PgQuery__AExpr *e) {
     static const char *const comparisons[] = {"=", "<>", "!=", "<", "<=", ">", ">=", NULL};
     if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF) {
@@ -316,7 +320,7 @@ static bool operator_is_seq(struct pass *p, const struct scope *s, PgQuery__AExp
     return false;
 }
 
-/* Visits a subquery in an expression. */
+/* Visits a subquery in an expression, and returns true if it is a scalar subquery that returns a _seq. */
 static bool subquery_is_seq(struct pass *p, const struct scope *s, PgQuery__SubLink *link) {
     struct columns columns = query_columns(p, s, link->subselect);
     compare(p, s, link->testexpr);
@@ -654,7 +658,7 @@ static void add_target(struct pass *p, struct scope *s, const PgQuery__RangeVar 
     add_relation(p, s, table_columns(p, v), v->relname, v->alias);
 }
 
-/* Adds the checks inside a statement, and returns its result columns. *ret_source gets the columns that an INSERT
+/* Adds the checks inside a statement, and returns its result columns. *ret_source receives the columns that an INSERT
  * stores; the engine checks their values. */
 static struct columns statement_columns(struct pass *p, PgQuery__Node *n, struct columns *ret_source) {
     if (n->node_case == PG_QUERY__NODE__NODE_INSERT_STMT) {

@@ -1,10 +1,10 @@
-/* Rewriting a query into one with the same answer that is cheaper to run. */
+/* Rewrites a query into an equivalent one that is cheaper to run. */
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 
 #define CARRIED_MAX 16
-#define CONDITIONS_MAX 64 /* among which equalities are carried over */
+#define CONDITIONS_MAX 64 /* equalities are propagated only in a WHERE clause with at most this many conditions */
 
 static bool is_same(const struct kl_expr *a, const struct kl_expr *b) {
     return a == b || (a->kind == KL_EXPR_KIND_SLOT && b->kind == KL_EXPR_KIND_SLOT && a->index == b->index);
@@ -16,9 +16,9 @@ static void remove_relation(struct kl_query_block *q, size_t i) {
     memmove(&q->relations[i], &q->relations[i + 1], (--q->n_relations - i) * sizeof(*q->relations));
 }
 
-/* ---- LEFT JOIN whose NULLs WHERE drops is an inner join ---- */
+/* ---- converting a LEFT JOIN to an inner join if WHERE rejects its NULL rows ---- */
 
-/* Whether it is NULL when the variables of these relations are. */
+/* Returns true if e is certain to be NULL when all variables of the relations in `set` are NULL. */
 static bool is_null_with(const struct kl_expr *e, kl_relation_set set) {
     bool is = e->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(e->index, set);
     bool by_first = e->kind == KL_EXPR_KIND_CAST || (e->kind == KL_EXPR_KIND_IN && e->n_args > 1) ||
@@ -29,7 +29,7 @@ static bool is_null_with(const struct kl_expr *e, kl_relation_set set) {
     return is;
 }
 
-/* Whether it is not true then. */
+/* Returns true if condition e cannot be true when all variables of the relations in `set` are NULL. */
 static bool drops_nulls(const struct kl_expr *e, kl_relation_set set) {
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op != KL_EXPR_NOT) {
         size_t n = 0;
@@ -52,14 +52,16 @@ static bool any_drops_nulls(struct kl_conditions c, kl_relation_set set) {
     return does;
 }
 
-/* From the last to the first, since ON names earlier ones. */
+/* Converts each LEFT JOIN whose NULL-extended rows WHERE rejects to an inner join. Joins are processed from last to
+ * first, because an ON condition that moves to WHERE can reject the NULL rows of earlier relations. */
 static enum kl_rc reduce_left_joins(struct kl_planner *p, struct kl_query_block *q) {
     for (size_t i = q->n_relations; i-- > 0;) {
         const struct kl_relation *r = q->relations[i];
         if (!kl_query__is_left(q, r) || !any_drops_nulls(q->where, r->provides)) {
             continue;
         }
-        struct kl_conditions where = r->on; /* first, since WHERE has seen only rows that meet it */
+        /* ON comes first, because WHERE must be evaluated only on rows that satisfy it */
+        struct kl_conditions where = r->on;
         KL_TRY(kl_conditions__append(p, &where, q->where));
         q->where = where;
         q->left &= ~((kl_relation_set)1 << r->number);
@@ -71,7 +73,8 @@ static enum kl_rc reduce_left_joins(struct kl_planner *p, struct kl_query_block 
     return KL_OK;
 }
 
-/* A column that is never NULL in the table, or that ON compares. */
+/* Looks for IS NULL on a column that cannot be NULL in a matched row, because it is NOT NULL in the table or is
+ * compared in ON. */
 bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filter) {
     bool is = false;
     for (size_t i = 0; !is && i < filter.n; i++) {
@@ -90,7 +93,7 @@ bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filt
     return is;
 }
 
-/* ---- LEFT JOIN that finds one row at most, and whose columns nobody reads ---- */
+/* ---- removing a LEFT JOIN that matches at most one row and whose columns are unused ---- */
 
 static bool finds_one_row(struct kl_planner *p, const struct kl_relation *r) {
     return kl_sql__reach(p, r, r->on, r->provides) == KL_REACH_ONE;
@@ -110,7 +113,7 @@ static enum kl_rc drop_unread_joins(struct kl_planner *p, struct kl_query_block 
     return KL_OK;
 }
 
-/* ---- a = b AND b = 7 says a = 7 ---- */
+/* ---- propagating equalities: a = b AND b = 7 implies a = 7 ---- */
 
 static bool is_equality(const struct kl_expr *e) {
     return e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && !(e->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY)) &&
@@ -127,8 +130,8 @@ static bool says_equal(struct kl_conditions c, const struct kl_expr *a, const st
     return does;
 }
 
-/* `to` is equal to `from`: what `e` says that one is, this one is too. Only columns and given values are carried, which
- * cannot fail. */
+/* Given that `to` equals `from`, adds the condition `to = value` if e is `from = value`. Only leaf values such as
+ * columns, constants and parameters are propagated, because evaluating them cannot fail. */
 static enum kl_rc carry(struct kl_planner *p, struct kl_query_block *q, struct kl_expr *to, const struct kl_expr *from,
     const struct kl_expr *e) {
     for (int side = 0; is_equality(e) && side < 2; side++) {
@@ -157,7 +160,7 @@ static enum kl_rc carry_equalities(struct kl_planner *p, struct kl_query_block *
     return KL_OK;
 }
 
-/* ---- ORDER BY and LIMIT before the work that drops no row ---- */
+/* ---- applying ORDER BY and LIMIT before work that filters no rows ---- */
 
 static bool keeps_rows(const struct kl_query_block *q, const struct kl_relation *r) {
     const struct kl_select *inner = kl_relation__is_query(r) ? &r->query->select : NULL;
@@ -165,8 +168,8 @@ static bool keeps_rows(const struct kl_query_block *q, const struct kl_relation 
            (inner != NULL && inner->n_aggs > 0 && inner->stages == NULL && !inner->limit && !inner->offset);
 }
 
-/* The LEFT JOINs and subqueries of the select list are worked out for the rows that LIMIT lets through, not for all
- * that are sorted: the other relations become one, with the order and the limit. */
+/* Defers LEFT JOINs and select list subqueries until after the LIMIT, so that they are not evaluated for every sorted
+ * row. The other relations are wrapped in a single relation that has the order and the limit. */
 static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
     struct kl_select *sel = &q->select;
     struct kl_query_block *first, rest = {.select = *sel};
@@ -210,15 +213,17 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
 
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
-    /* A subscription outlives changes of the catalog that touch no table of its plan. */
+    /* A live query must retain all of its joins, because a subscription does not notice catalog changes to tables that
+     * are not in its plan. */
     KL_TRY(p->top->ctx->live ? KL_OK : drop_unread_joins(p, q));
     KL_TRY(carry_equalities(p, q));
     return limit_first(p, q);
 }
 
-/* ---- conditions on the columns of a query move into it ---- */
+/* ---- pushing conditions down into a query in FROM ---- */
 
-/* Whether a condition on this output drops whole groups, partitions of windows and sets of DISTINCT. */
+/* Returns true if a condition on this output can only remove entire groups, window partitions and DISTINCT sets, so
+ * that it may be applied before them. */
 static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_expr *output) {
     if (stages == NULL) {
         return true;
@@ -241,7 +246,8 @@ struct pushing {
     const struct kl_push *to;
 };
 
-/* KL_E_DECLINED: the condition cannot be decided inside. */
+/* Maps a variable of the target relation to the matching output expression of its query. Returns KL_E_DECLINED if the
+ * condition cannot be evaluated inside that query. */
 static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
     const struct kl_push *to = KL_CONTAINER_OF(m, struct pushing, m)->to;
     const struct kl_relation *r = to->r;
@@ -259,7 +265,8 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
     return kl_planner__charge(m->p, 1);
 }
 
-/* *ret NULL: it stays outside. */
+/* Rewrites a condition for evaluation inside the target query. Sets *ret to NULL if the condition cannot be pushed
+ * down. */
 static enum kl_rc as_inside(
     struct kl_planner *p, const struct kl_push *push, const struct kl_condition *c, const struct kl_expr **ret) {
     struct pushing to = {{.p = p, .variable = to_output}, push};
@@ -273,7 +280,7 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     const struct kl_query_block *q = to->inner;
     const struct kl_expr **inside = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, c->n + 1);
     struct kl_conditions all = *c;
-    bool repeats = (to->r->needs & to->before) != 0; /* it runs for each row before it */
+    bool repeats = (to->r->needs & to->before) != 0; /* true if the query runs once per outer row */
     if (q->select.limit != NULL || q->select.offset != NULL || q->is_volatile || kl_query__has_one_row(q)) {
         return KL_OK;
     }

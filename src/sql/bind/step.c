@@ -1,5 +1,5 @@
-/* Adds steps and subqueries to a plan: see step.h. What a step needs to be read once and kept is worked out here, from
- * its conditions. */
+/* Adds steps and subqueries to a plan (see step.h). This file also analyzes a step's conditions to determine how its
+ * rows can be read once and materialized. */
 #include "sql/bind/step.h"
 #include "sql/bind/binder.h"
 #include "sql/exec/join.h"
@@ -11,7 +11,8 @@ static enum kl_rc too_many(struct kl_err *err) {
 
 /* ---- steps ---- */
 
-enum { READS_OWN = 1, READS_OUTER = 2 }; /* what is volatile counts as both */
+/* a volatile expression counts as reading both the step's own row and outer values */
+enum { READS_OWN = 1, READS_OUTER = 2 };
 
 static unsigned reads(const struct kl_expr *e, size_t first) {
     unsigned what = e->flags & KL_EXPR_VOLATILE ? READS_OWN | READS_OUTER : e->flags & KL_EXPR_GIVEN ? READS_OUTER : 0;
@@ -41,6 +42,8 @@ struct sorting {
     size_t n_fixed;
 };
 
+/* Classifies each AND operand of e. A condition that reads no outer value is fixed, and a hashable equality between the
+ * step's row and outer values becomes a lookup key. */
 static void sort_condition(struct sorting *s, const struct kl_expr *e) {
     size_t first = s->step->first;
     if (is_and(e)) {
@@ -63,6 +66,7 @@ static void sort_condition(struct sorting *s, const struct kl_expr *e) {
     }
 }
 
+/* Sets the step's fixed conditions and lookup keys from its `on` expression. */
 static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     size_t n = count_conditions(step->on);
     struct sorting s = {step, KL_ARENA_ARRAY(&plan->arena, struct kl_step_key, n),
@@ -78,7 +82,8 @@ static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, st
     return KL_OK;
 }
 
-/* A path whose order the query relies on can only be replaced by a walk over all of the same index. */
+/* Decides whether a table step may be materialized, and chooses the access path for loading its rows. If the query
+ * relies on the order of the step's path, only a full scan of the same index can replace that path. */
 static enum kl_rc choose_whole(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     const struct kl_access_path *p = step->path;
     bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;
@@ -124,7 +129,7 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
     return KL_OK;
 }
 
-/* ---- given values ---- */
+/* ---- outer parameters ---- */
 
 static enum kl_rc eval_given(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     *ret = ev->given[e->index];
@@ -142,7 +147,8 @@ enum kl_rc kl_sql__given_value(struct kl_expr_builder *b, unsigned index, struct
 
 /* ---- subqueries ---- */
 
-/* left: becomes what is compared, with the type that an untyped value takes from its column. */
+/* Builds the comparison of an ANY or ALL subquery in q->test. The expressions in `left` are updated in place, because
+ * an untyped value takes the type of the column that it is compared with. */
 static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_input *in, struct kl_expr **left,
     struct kl_expr_query *q, struct kl_err *err) {
     size_t n = in->n_left;
