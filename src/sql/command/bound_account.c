@@ -8,7 +8,7 @@
 /* Returns true if statements of this kind are limited to the caller's users, by their parser or by the engine. */
 static bool stays_within_tenant(enum kl_plan_kind kind) {
     switch (kind) {
-    case KL_PLAN_SELECT: /* SHOW */
+    case KL_PLAN_SELECT: /* most SHOW statements are planned as a SELECT */
     case KL_PLAN_USE:
     case KL_PLAN_DESCRIBE:
     case KL_PLAN_DESCRIBE_HISTORY:

@@ -1,7 +1,8 @@
-/* ALTER TABLE: one operation, as several have been taken apart (pieces.c). Also ALTER VIEW .. RENAME TO.
+/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A statement has only one operation here, because pieces.c has split
+ * those that have several.
  *
- * What is asked of names here is asked again by the catalog, over the newest tables. IF EXISTS and
- * IF NOT EXISTS go into the plan: whether there is something to do is known when it runs. */
+ * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
+ * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "sql/command/moment.h"
 
 enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
@@ -13,8 +14,8 @@ enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice nam
 }
 
 /* ---- ADD ---- */
-/* What rows written before the column existed will read: the default, evaluated now. One that is another for each
- * row is written into each. */
+/* Computes the value that existing rows read for a new column, by evaluating its default now. If the default differs
+ * for each row, sets plan->text instead, so that execution writes a value into every row. */
 static enum kl_rc missing_value(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column_def *c, struct kl_val *ret) {
     const struct kl_column as_column = {.name = "", .type = c->type, .def = c->def};
@@ -44,8 +45,8 @@ static enum kl_rc missing_value(
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* At a constraint? COLUMN may be left out of ADD COLUMN, so that names of columns are looked at
- * too: a bracket must follow. */
+/* Returns true if a table constraint is next. Because COLUMN is optional in ADD COLUMN, a word such as UNIQUE could
+ * also be a column name, so it must be followed by a parenthesis or USING. */
 static bool at_constraint(const struct kl_parser *p) {
     static const char *const words[] = {
         "unique", "check", "primary key", "foreign key", "exclude", "unique nulls not distinct"};
@@ -80,6 +81,7 @@ static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct 
     return kl_sql__constraint_tail(p);
 }
 
+/* Parses the table constraint after ADD: an optional name, and then CHECK, UNIQUE, PRIMARY KEY or FOREIGN KEY. */
 static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (kl_sql__take(p, "constraint")) {
         KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
@@ -107,6 +109,8 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
     return kl_sql__at_word(p, "exclude") ? kl_sql__refuse_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
 }
 
+/* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because pieces.c has
+ * already split off the supported ones. */
 static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take(p, "column") && at_constraint(p)) {
         return add_constraint(p, t, a);
@@ -142,7 +146,8 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
 }
 
 /* ---- DROP, RENAME, ACCESS ---- */
-/* A column that is there now: the catalog would say so without a position. */
+/* Consumes the name of an existing column that is not a system column. The catalog also checks this, but its error has
+ * no position. */
 static enum kl_rc known_column(struct kl_parser *p, const struct kl_table *t, const char *verb, struct kl_slice *ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_name(p, ret));
@@ -152,7 +157,8 @@ static enum kl_rc known_column(struct kl_parser *p, const struct kl_table *t, co
                                             KL_FMT(kl_slice(ret->ptr, KL_MIN(ret->len, (size_t)64))));
 }
 
-/* A UNIQUE constraint is its index; a CHECK stands in the table. */
+/* Parses DROP CONSTRAINT. A UNIQUE constraint is stored as an index, so dropping one becomes a DROP_INDEX plan. Other
+ * constraints are part of the table's definition. */
 static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     int at = kl_sql__here(p);
@@ -184,13 +190,15 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
                      KL_FMT(kl_slice_head(a->column, 64)), KL_FMT(t->qualified));
 }
 
-/* DROP INDEX c, DROP VECTOR INDEX c; a column may be called either. */
+/* Returns true if [VECTOR] INDEX and a column name are next, as opposed to a column that is itself named "vector" or
+ * "index". */
 static bool at_index(const struct kl_parser *p) {
     struct kl_parser look = *p;
     kl_sql__take(&look, "vector");
     return kl_sql__take(&look, "index") && look.tok.kind != KL_TOK_END && look.tok.punct != ';';
 }
 
+/* Parses the column, constraint or vector index after DROP. */
 static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     bool word = kl_sql__take(p, "column");
     if (!word && kl_sql__take(p, "constraint")) {
@@ -212,6 +220,7 @@ static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter 
     return KL_OK;
 }
 
+/* Parses the forms of RENAME, which rename the table, a constraint or a column. */
 static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     bool column = kl_sql__take(p, "column");
     if (!column && kl_sql__take(p, "to")) {
@@ -240,7 +249,8 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
     return kl_name_check("column", a->new_name, p->err);
 }
 
-/* SET (OWNER_COLUMN = .., ON_ERASE = ..), behind the bracket. What is not said stays. */
+/* Parses SET (OWNER_COLUMN = .., ON_ERASE = ..) after the opening parenthesis. An omitted option keeps its current
+ * value. */
 static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     struct kl_table_clauses c = {.options.on_erase = t->options.on_erase};
     int owner = kl_table_owner_col(t);
@@ -265,6 +275,7 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
     return kl_sql__need_punct(p, ')');
 }
 
+/* Parses SET ACCESS LEVEL or SET TBLPROPERTIES (ACCESS_LEVEL = ..), and checks that the caller may use that level. */
 static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     struct kl_slice level;
     bool properties = kl_sql__take(p, "tblproperties");
@@ -320,8 +331,9 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
                      p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
-/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it, and no row is
- * written. Any other expression goes into the plan. */
+/* Parses the USING expression of a type change. If it is just the column, optionally cast to the new type either
+ * directly or through TEXT, it is dropped: that is the default conversion, which rewrites no rows. Any other expression
+ * is stored in plan->text. */
 static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, const struct kl_alter *a) {
     const struct kl_parser start = *p;
     struct kl_declared declared;
@@ -380,6 +392,7 @@ static enum kl_rc modify(struct kl_parser *p, struct kl_table *t, struct kl_alte
     return KL_OK;
 }
 
+/* Parses ALTER [COLUMN], which changes a column's nullability, default, type or identity. */
 static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     kl_sql__take(p, "column");
     int at = kl_sql__here(p);
@@ -412,7 +425,7 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
     return rc;
 }
 
-/* ---- the statement ---- */
+/* ---- Dispatch on the operation ---- */
 static enum kl_rc refused_operation(struct kl_parser *p) {
     static const struct {
         const char *words, *what;
@@ -432,6 +445,7 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
     return kl_sql__syntax_error(p);
 }
 
+/* Parses one ALTER TABLE operation into *a, selecting the parser by the operation's first keyword. */
 static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     static const struct {
         const char *word;
@@ -475,7 +489,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     bool if_exists = kl_sql__take(p, "if exists");
     struct kl_parser before = *p;
     if (kl_sql__take(p, "only") && p->tok.punct == '.') {
-        p->scan = before.scan; /* a namespace of that name */
+        p->scan = before.scan; /* here "only" is the name of a namespace, not the keyword */
         p->tok = before.tok;
     }
     KL_TRY(kl_sql__take_table(p, &name));
@@ -484,7 +498,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
     if (if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
-        return KL_OK; /* what else it says cannot be judged without the table */
+        return KL_OK; /* the rest of the statement cannot be validated without the table */
     }
     KL_TRY(kl_sql__known_table(p, &name, &t));
     struct kl_parser look = *p;
@@ -497,7 +511,8 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     KL_TRY(operation(p, t, a));
     KL_TRY(nothing_more(p));
     kl_sql__plan_set_table(p->plan, t);
-    if (p->plan->kind == KL_PLAN_ALTER_TABLE) { /* not one that is another statement underneath */
+    if (p->plan->kind == KL_PLAN_ALTER_TABLE) {
+        /* some operations have turned the plan into CREATE_INDEX or DROP_INDEX */
         p->plan->alter = a;
     }
     return KL_OK;

@@ -1,4 +1,4 @@
-/* What the definitions of tables, columns, keys and indexes have in common. */
+/* Helpers for the clauses that are common to the definitions of tables, columns, keys and indexes. */
 #include "sql/command/parse.h"
 
 enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint) {
@@ -38,8 +38,6 @@ void kl_sql__take_cascade(struct kl_parser *p) {
     }
 }
 
-/* DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. several: what a list of them is called, which comes
- * here only from inside another statement. */
 enum kl_rc kl_sql__take_dropped(
     struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret) {
     kl_sql__start_plan(p, kind);

@@ -1,12 +1,12 @@
-/* One column of CREATE TABLE or ADD COLUMN: its type as written, then constraints in any order.
- * What would have to be enforced and is not (generated columns) is refused, never
+/* Parses one column definition of CREATE TABLE or ADD COLUMN: the name, the type, and then constraints in any order.
+ * Features that would need enforcement but are not implemented, such as generated columns, are rejected rather than
  * ignored. */
 #include "sql/command/parse.h"
 
 static enum kl_rc refuse(struct kl_parser *p, const char *what) { return kl_sql__refuse_here(p, what, NULL); }
 
 /* ---- types ---- */
-/* The brackets behind a type name, as written. */
+/* Skips the parenthesized modifiers after a type name, if there are any, and moves *end past them. */
 static enum kl_rc type_mods(struct kl_parser *p, const char **end) {
     if (p->tok.punct != '(') {
         return KL_OK;
@@ -42,7 +42,7 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
     return *names != NULL;
 }
 
-/* Reads a type's declared name and its length or precision. `look` is at the type's first word. */
+/* Reads a type's declared name and its length or precision. `ahead` is at the type's first word. */
 static enum kl_rc take_declared(struct kl_parser look, const char *end, struct kl_type type, struct kl_declared *d) {
     static const char *const varying[] = {"varchar", "nvarchar", "varying", NULL};
     static const char *const fixed[] = {"char", "character", "nchar", NULL};
@@ -71,7 +71,8 @@ static enum kl_rc take_declared(struct kl_parser look, const char *end, struct k
     return KL_OK;
 }
 
-/* DECIMAL(65,30) is Prisma's usual one. `look` is at the type's name. */
+/* Recognizes a DECIMAL or NUMERIC with more than 38 digits, such as Prisma's default DECIMAL(65,30). If `ahead` is at
+ * such a type, narrows it to a supported one, sets a notice and returns true. */
 static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct kl_declared *d) {
     int64_t precision, scale = 0;
     look.err = NULL;
@@ -116,7 +117,7 @@ enum kl_rc kl_sql__take_type(
         with_zone |= kl_sql__at_word(p, "with");
         const char *before = p->tok.text.ptr;
         more = type_word(p);
-        if (more) { /* the last byte of the words is just before what comes now, blanks aside */
+        if (more) { /* the type name now extends to the next token, excluding white space */
             struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
             end = words.ptr + words.len;
         }
@@ -147,18 +148,21 @@ enum kl_rc kl_sql__take_type(
                              *const big[] = {"bigserial", "serial8", NULL};
     *ret = is_one_of(first, small) ? KL_TYPE(SMALLINT) : is_one_of(first, plain) ? KL_TYPE(INT) : *ret;
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
-    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) { /* HTTP's clients rely on TIMESTAMP */
+    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) {
+        /* over HTTP, WITH TIME ZONE still yields TIMESTAMP, because clients depend on that */
         *ret = KL_TYPE(DATETIME);
     }
     return take_declared(start, end, *ret, ret_declared);
 }
 
 /* ---- defaults ---- */
+/* Consumes a call of a function that has its own kind of default, such as now(), and stores that kind in *ret. Returns
+ * false and consumes nothing if no such call is next. */
 static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_default_kind *ret) {
     static const struct {
         const char *name;
         enum kl_default_kind kind;
-        bool bare; /* () may be left out */
+        bool bare; /* true if the parentheses may be omitted */
     } known[] = {{"now", KL_DEFAULT_NOW, false}, {"current_timestamp", KL_DEFAULT_NOW, true},
         {"localtimestamp", KL_DEFAULT_NOW, true}, {"transaction_timestamp", KL_DEFAULT_NOW, false},
         {"current_date", KL_DEFAULT_NOW, true}, {"snowflake_id", KL_DEFAULT_SNOWFLAKE, false},
@@ -171,7 +175,8 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
         }
         bool open = kl_sql__take_punct(p, '(');
         bool whole = open ? kl_sql__take_punct(p, ')') : known[i].bare;
-        bool day = strcmp(known[i].name, "current_date") == 0; /* without the time of day */
+        /* CURRENT_DATE has no time of day, so it equals now() only for a DATE column */
+        bool day = strcmp(known[i].name, "current_date") == 0;
         *ret = known[i].kind;
         if (whole && (!day || type.id == KL_T_DATE)) {
             return true;
@@ -183,6 +188,8 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
     return false;
 }
 
+/* Consumes a string, bytes, NULL, boolean or signed number literal. Sets *ret_matched to false if none is next, in
+ * which case a sign may have been consumed. */
 static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool *ret_is) {
     *ret_is = true;
     if (p->tok.kind == KL_TOK_STRING) {
@@ -224,7 +231,7 @@ static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool 
     return KL_OK;
 }
 
-/* What a generated default makes must go into the column. */
+/* Fails with KL_E_TYPE unless the values that this kind of default generates can be stored in a column of `type`. */
 static enum kl_rc check_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, enum kl_default_kind kind, int at) {
     static const char *const needs[] = {
@@ -245,7 +252,8 @@ static bool column_ends(const struct kl_parser *p) {
            kl_sql__at_word(p, "first") || kl_sql__at_word(p, "after");
 }
 
-/* A call or a literal that stands alone; *ret_is false: something else, nothing consumed. */
+/* Consumes a default that consists of only a known function call or a literal. For any other expression, sets
+ * *ret_matched to false and consumes nothing. */
 static enum kl_rc simple_default(
     struct kl_parser *p, struct kl_type type, struct kl_default *ret, struct kl_val *lit, bool *ret_is) {
     struct kl_parser before = *p;
@@ -258,7 +266,8 @@ static enum kl_rc simple_default(
     struct kl_parser cast = *p;
     const struct kl_enum *e = NULL;
     KL_TRY(*ret_is && kl_sql__take_op(&cast, "::") ? kl_sql__take_enum(&cast, &e) : KL_OK);
-    if (e) { /* 'USER'::"Role": the column says which labels it takes */
+    if (e) {
+        /* a cast to an enum, as in 'USER'::"Role", is skipped because the column's type determines the valid labels */
         *p = cast;
     }
     if (*ret_is && bracket) {
@@ -304,7 +313,8 @@ enum kl_rc kl_sql__take_default(
 }
 
 /* ---- constraints ---- */
-/* Other databases' words for an id that the server gives. These are snowflakes, which need 64 bits. */
+/* Consumes AUTO_INCREMENT, AUTOINCREMENT or IDENTITY, the keywords that other databases use for generated IDs. KalamDB
+ * generates Snowflake IDs for such columns, which need 64 bits. */
 static bool take_auto_increment(struct kl_parser *p) {
     return kl_sql__take(p, "auto_increment") || kl_sql__take(p, "autoincrement") || kl_sql__take(p, "identity");
 }
@@ -322,7 +332,7 @@ static enum kl_rc column_auto_increment(struct kl_parser *p, struct kl_column_de
     return KL_OK;
 }
 
-/* Flags of a column while its constraints are read. */
+/* Records which of NOT NULL and NULL have been declared while a column's constraints are parsed. */
 struct nulls {
     bool not_null, null;
 };
@@ -352,6 +362,7 @@ static enum kl_rc refused_constraint(struct kl_parser *p) {
     return kl_sql__at_word(p, "collate") ? refuse(p, "COLLATE of a column") : kl_sql__syntax_error(p);
 }
 
+/* Consumes one constraint or default of a column into *c. `label` is the name after CONSTRAINT, or empty. */
 static enum kl_rc constraint(
     struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label, struct nulls *nulls) {
     if (kl_sql__take(p, "not null")) {

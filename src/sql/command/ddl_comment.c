@@ -1,4 +1,4 @@
-/* COMMENT ON TABLE, VIEW and COLUMN. */
+/* Parses COMMENT ON TABLE, COMMENT ON VIEW and COMMENT ON COLUMN. */
 #include "sql/command/parse.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
@@ -13,7 +13,7 @@ static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
                : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
 }
 
-/* [[database.]ns.]table.column */
+/* Consumes [[database.]namespace.]table.column. Sets *ret_at to the position of the column name. */
 static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name, struct kl_alter *a, int *ret_at) {
     struct kl_slice parts[4];
     int at[4];
@@ -36,6 +36,8 @@ static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name
     return KL_OK;
 }
 
+/* Checks that the caller may comment on t, and that the column exists or the statement names the right kind of
+ * relation. at[0] is the position of the relation's name, and at[1] that of the column's. */
 static enum kl_rc check_comment(
     struct kl_parser *p, const struct kl_table *t, bool view, const struct kl_alter *a, const int at[2]) {
     bool is_view = t->type == KL_TABLE_VIEW;

@@ -1,8 +1,8 @@
-/* REFERENCES and FOREIGN KEY, read and written; SET CONSTRAINTS. Whether two tables can have the key is the catalog's
- * to say. */
+/* Parses REFERENCES, FOREIGN KEY, VALIDATE CONSTRAINT and SET CONSTRAINTS. The catalog, not the parser, checks whether
+ * a foreign key is valid between the two tables. */
 #include "sql/command/parse.h"
 
-#define KEYS_MAX 1024 /* that one SET CONSTRAINTS names */
+#define KEYS_MAX 1024 /* maximum number of names in one SET CONSTRAINTS statement */
 
 static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret, size_t *ret_n) {
     struct kl_key_columns key;
@@ -28,6 +28,7 @@ static enum kl_rc take_action(struct kl_parser *p, enum kl_key_action *ret) {
     return kl_sql__syntax_error(p);
 }
 
+/* Consumes the optional MATCH, ON DELETE, ON UPDATE, deferrability and NOT VALID clauses of a foreign key. */
 static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
     bool never_deferred = false;
     int at = kl_sql__here(p);
@@ -57,7 +58,8 @@ static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
                : KL_OK;
 }
 
-/* A key tells which values the parent has, and holds back its deletions: it takes the right to alter the parent. */
+/* Requires the privilege to alter the parent table, because a foreign key reveals which values the parent contains and
+ * can block deletions from it. */
 enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def) {
     struct kl_table_name name;
     struct kl_parser ahead = *p;
@@ -66,7 +68,7 @@ enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_de
     const struct kl_table_def *made = p->plan->kind == KL_PLAN_CREATE_TABLE ? p->plan->create : NULL;
     if (made != NULL && ahead.tok.punct != '.' && kl_name_same(made->name, name.name) &&
         kl_name_same(made->ns, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns))) {
-        name.ns = made->ns; /* the new table hides one further along the search path */
+        name.ns = made->ns; /* the new table hides a table of the same name later in the search path */
     }
     const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
     KL_TRY(parent && parent->type != KL_TABLE_SYSTEM ? kl_sql__may_alter(p, parent) : KL_OK);
@@ -83,7 +85,7 @@ enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, s
     return kl_sql__take_references(p, ret);
 }
 
-/* ---- constraints by name ---- */
+/* ---- Statements that refer to constraints by name ---- */
 
 static bool has_other_constraint(const struct kl_table *t, struct kl_slice name) {
     bool has = false;
@@ -106,6 +108,8 @@ enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct
                      KL_FMT(kl_slice_head(a->column, 64)), t->name);
 }
 
+/* Consumes a constraint name and looks it up in the tables of its namespace. Sets *ret_deferrable if it is a deferrable
+ * foreign key. */
 static enum kl_rc take_constraint(struct kl_parser *p, struct kl_qualified *ret, bool *ret_deferrable) {
     struct kl_table_name name;
     KL_TRY(kl_sql__take_table(p, &name));

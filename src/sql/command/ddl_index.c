@@ -1,9 +1,9 @@
-/* CREATE INDEX, DROP INDEX, ALTER TABLE .. ADD UNIQUE.
+/* Parses CREATE INDEX, ALTER INDEX, DROP INDEX and ALTER TABLE .. ADD UNIQUE.
  *
- * An index holds its columns in ascending order with NULLs last and can be read from either end. So
- * a DESC (with NULLs first, as PostgreSQL has it) on every column is what a backward scan gives;
- * an index that asks for another order gets this one, and a notice. Expressions, WHERE, INCLUDE and other methods are
- * refused by name. A text index has the words of its columns. */
+ * An index stores its columns in ascending order with NULLs last, and can be scanned in either direction. A backward
+ * scan therefore provides DESC on all columns (with NULLs first, as in PostgreSQL). If the statement requests any other
+ * order, the index still uses the ascending order and a notice is returned. Expressions, WHERE, INCLUDE and unknown
+ * methods are rejected with an error that names the feature. A text index stores the words in its columns. */
 #include "sql/command/parse.h"
 #include "text/text.h"
 
@@ -59,7 +59,8 @@ enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key
 }
 
 /* ---- columns of CREATE INDEX ---- */
-/* ASC | DESC, NULLS FIRST | LAST; ret_down: this column would be read backwards. */
+/* Consumes optional ASC or DESC and NULLS FIRST or LAST, and sets *ret_descending for DESC. Sets a notice if neither
+ * scan direction provides the requested NULL order. */
 static enum kl_rc order(struct kl_parser *p, bool *ret_down) {
     bool down = kl_sql__take(p, "desc");
     if (!down) {
@@ -73,7 +74,8 @@ static enum kl_rc order(struct kl_parser *p, bool *ret_down) {
     return KL_OK;
 }
 
-/* Those of btree: texts are ordered by their bytes, so that every index serves patterns. */
+/* Consumes and ignores an optional B-tree operator class. Strings are ordered bytewise, so every index already supports
+ * pattern matching. */
 static void take_operator_class(struct kl_parser *p) {
     static const char *const known[] = {"varchar_pattern_ops", "text_pattern_ops", "bpchar_pattern_ops", "text_ops",
         "varchar_ops", "bpchar_ops", "int2_ops", "int4_ops", "int8_ops", "float4_ops", "float8_ops", "numeric_ops",
@@ -88,6 +90,7 @@ static enum kl_rc refuse_expression(struct kl_parser *p) {
         "Keep the value in a column and index that. A CHECK holds it true: CHECK (email = lower(email)).");
 }
 
+/* Consumes one index column with its operator class and sort order, and appends it to `key`. */
 static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, bool *ret_down) {
     struct kl_slice name;
     int at = kl_sql__here(p);
@@ -113,6 +116,8 @@ static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, 
     return KL_OK;
 }
 
+/* Consumes the parenthesized column list of CREATE INDEX. Sets a notice if it mixes ascending and descending
+ * columns. */
 static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key) {
     size_t n_down = 0;
     *key = (struct kl_key_columns){0};
@@ -120,7 +125,7 @@ static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key)
     do {
         bool down = false;
         if (key->n > 0 && p->tok.punct == ')') {
-            break; /* a comma too many */
+            break; /* a trailing comma is allowed */
         }
         KL_TRY(index_column(p, key, &down));
         n_down += down;
@@ -132,6 +137,7 @@ static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key)
     return KL_OK;
 }
 
+/* Consumes an optional USING btree or USING text, and rejects other methods. The caller handles USING hnsw. */
 static enum kl_rc method(struct kl_parser *p, struct kl_index_def *def) {
     if (!kl_sql__take(p, "using") || kl_sql__take(p, "btree")) {
         return KL_OK;
@@ -151,7 +157,6 @@ static enum kl_rc method(struct kl_parser *p, struct kl_index_def *def) {
 }
 
 /* ---- CREATE ---- */
-/* The plan's index over columns of t. */
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def) {
     struct kl_slice *cols = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INDEX_COLS_MAX);
@@ -191,7 +196,7 @@ static enum kl_rc indexable(struct kl_parser *p, const struct kl_table *t, int a
                      "indexes are not supported for STREAM tables: their rows are found by time");
 }
 
-/* WITH (language = 'german') */
+/* Consumes the optional WITH (language = 'german') clause of a text index. */
 static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
     int language, at;
     if (!kl_sql__take(p, "with")) {
@@ -212,7 +217,7 @@ static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
     return kl_sql__need_punct(p, ')');
 }
 
-/* What may follow the columns. */
+/* Consumes the clauses after the column list up to the end of the statement, and rejects the unsupported ones. */
 static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
     static const struct {
         const char *words, *what, *hint;
@@ -241,7 +246,7 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     struct kl_index_def def = {.unique = unique};
     struct kl_table *t;
     KL_TRY(may(p, "create"));
-    kl_sql__take(p, "concurrently"); /* no index stops writers while it is built */
+    kl_sql__take(p, "concurrently"); /* CONCURRENTLY has no effect, because building an index never blocks writes */
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     if (!kl_sql__at_word(p, "on") || p->plan->if_not_exists) {
         KL_TRY(kl_sql__refuse_keyword(p));

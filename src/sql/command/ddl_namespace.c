@@ -1,4 +1,4 @@
-/* CREATE, ALTER, DROP NAMESPACE; USE and SET NAMESPACE. */
+/* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "sql/command/parse.h"
 
 static enum kl_rc admin(struct kl_parser *p) {
@@ -26,7 +26,8 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
     }
     p->plan->only_empty = !kl_sql__take(p, "cascade") && (kl_sql__take(p, "restrict") || only_empty);
     bool is_public = kl_cat_namespace(p->ctx->cat, p->plan->name) == NULL && kl_slice_ieq_str(p->plan->name, "public");
-    p->plan->truncate = is_public && only_empty; /* tools reset a database so; `default` itself stays */
+    /* tools reset a database with DROP SCHEMA public, so the default namespace is emptied but not dropped */
+    p->plan->truncate = is_public && only_empty;
     KL_TRY(kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, p->plan->name), &p->plan->name, p->err));
     return kl_sql__need_end(p);
 }
@@ -34,7 +35,7 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
 enum kl_rc kl_sql__parse_drop_namespace(struct kl_parser *p) { return parse_drop(p, false); }
 enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p) { return parse_drop(p, true); }
 
-/* One value as JSON. */
+/* Consumes a string, boolean or number, and appends it to `out` as JSON. */
 static enum kl_rc option_value(struct kl_parser *p, struct kl_buf *out) {
     bool negative = kl_sql__take_op(p, "-");
     struct kl_slice s;
@@ -61,6 +62,8 @@ static enum kl_rc option_value(struct kl_parser *p, struct kl_buf *out) {
     return KL_OK;
 }
 
+/* Consumes (key = value, ..) and the end of the statement, and stores the options in plan->text as a JSON object. `out`
+ * is a scratch buffer. */
 static enum kl_rc options(struct kl_parser *p, struct kl_buf *out) {
     KL_TRY(kl_sql__need_punct(p, '('));
     kl_buf_putc(out, '{');
@@ -99,7 +102,7 @@ enum kl_rc kl_sql__parse_use(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_USE);
     struct kl_parser before = *p;
     if (kl_sql__take(p, "namespace") && p->tok.kind == KL_TOK_END) {
-        *p = before; /* USE namespace: a namespace of that name */
+        *p = before; /* no name follows, so "namespace" is itself the name */
     }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_namespace(p, &p->plan->name));

@@ -1,11 +1,10 @@
-/* What follows the columns of CREATE TABLE: WITH (...) or OPTIONS (...), and the older words FLUSH
- * POLICY, RETENTION, EPHEMERAL, MAX_BUFFER, in any order. An option that is not known is refused
- * with the list of those that are; one that is known has an effect or is refused for this type of
- * table. */
+/* Parses the clauses after the column list of CREATE TABLE, in any order: WITH (...), OPTIONS (...), and the legacy
+ * keywords FLUSH POLICY, RETENTION, EPHEMERAL and MAX_BUFFER. An unknown option is rejected with a list of the known
+ * ones. A known option that does not apply to the table's type is rejected by ddl_table.c. */
 #include "sql/command/moment.h"
 
-#define MAX_TTL_S 31536000     /* a year */
-#define MAX_RETENTION_H 876000 /* as retention.default_deleted_retention_hours */
+#define MAX_TTL_S 31536000     /* one year */
+#define MAX_RETENTION_H 876000 /* same limit as the setting retention.default_deleted_retention_hours */
 #define MAX_FLUSH_ROWS 999999
 #define MAX_FLUSH_S 86399
 #define MAX_BUFFER_ROWS 10000000
@@ -17,7 +16,7 @@ static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
     return kl_sql__bad_table(p, at, "%s is given more than once", what);
 }
 
-/* A number within bounds, for an option. */
+/* Consumes an integer option value between 1 and `max`. */
 static enum kl_rc count(struct kl_parser *p, const char *what, int64_t max, uint32_t *ret) {
     int64_t v;
     enum kl_rc rc = kl_sql__take_count(p, what, 1, max, &v);
@@ -47,7 +46,7 @@ static enum kl_rc set_buffer(struct kl_parser *p, struct kl_table_clauses *c) {
 
 /* ---- flush policies ---- */
 
-/* rows: the limit of rows, else that of seconds. */
+/* Validates n and stores it as the flush policy's row limit if `rows` is true, or else as its interval in seconds. */
 static enum kl_rc set_flush(struct kl_parser *p, struct kl_table_clauses *c, bool rows, int64_t n, int at) {
     uint32_t *to = rows ? &c->options.flush_rows : &c->options.flush_interval_s;
     if (n < 1) {
@@ -65,7 +64,7 @@ static enum kl_rc set_flush(struct kl_parser *p, struct kl_table_clauses *c, boo
     return KL_OK;
 }
 
-/* 'rows:N', 'interval:S', or both with a comma. */
+/* Parses a FLUSH_POLICY string: 'rows:N', 'interval:S', or both separated by a comma. */
 static enum kl_rc flush_text(struct kl_parser *p, struct kl_table_clauses *c, struct kl_slice text, int at) {
     while (true) {
         const char *comma = text.len > 0 ? memchr(text.ptr, ',', text.len) : NULL;
@@ -89,7 +88,7 @@ static enum kl_rc flush_text(struct kl_parser *p, struct kl_table_clauses *c, st
     }
 }
 
-/* FLUSH POLICY ROW_LIMIT n [TIME_INTERVAL s] */
+/* Consumes the legacy syntax after FLUSH POLICY: ROW_LIMIT n, TIME_INTERVAL s, or both. */
 static enum kl_rc flush_words(struct kl_parser *p, struct kl_table_clauses *c) {
     bool any = false;
     for (;;) {
@@ -106,7 +105,7 @@ static enum kl_rc flush_words(struct kl_parser *p, struct kl_table_clauses *c) {
     }
 }
 
-/* ---- one option ---- */
+/* ---- Individual options ---- */
 enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int position, enum kl_access *ret) {
     for (int a = KL_ACCESS_PUBLIC; a <= KL_ACCESS_DBA; a++) {
         if (kl_slice_ieq_str(text, kl_access_name((enum kl_access)a))) {
@@ -146,7 +145,7 @@ static enum kl_rc set_storage(struct kl_parser *p, struct kl_table_clauses *c, s
     if (!kl_cat_storage(p->ctx->cat, text)) {
         return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Storage '%.*s' does not exist", KL_FMT(kl_slice_head(text, 60)));
     }
-    c->options.storage_id = text.ptr; /* followed by a NUL, as everything in an arena */
+    c->options.storage_id = text.ptr; /* NUL-terminated, like every string that is copied into an arena */
     return KL_OK;
 }
 
@@ -204,6 +203,7 @@ enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, 
     return kl_sql__take(p, "null") ? KL_OK : kl_sql__take_text(p, &c->owner_column);
 }
 
+/* Consumes one `name = value` table option into *c. */
 static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);

@@ -1,13 +1,13 @@
-/* CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, in PostgreSQL's grammar. Each is an ALTER TABLE
- * underneath. */
+/* Parses CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, using PostgreSQL's grammar. All of them
+ * are planned as ALTER TABLE. */
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
-/* A name in double quotes keeps its spelling: policies are often named by a sentence. */
+/* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
 static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
     struct kl_slice name;
     KL_TRY(p->tok.kind == KL_TOK_IDENT ? kl_sql__take_text(p, &name) : kl_sql__take_name(p, &name));
-    char *at = (char *)name.ptr; /* the plan's */
+    char *at = (char *)name.ptr; /* the name is a copy in the plan's arena, so it can be unescaped in place */
     for (size_t i = 0; i < name.len; i += name.ptr[i] == '"' && name.ptr[i + 1] == '"' ? 2 : 1) {
         *at++ = name.ptr[i];
     }
@@ -16,7 +16,8 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
     return KL_OK;
 }
 
-/* Errors of such changes quote rows, whatever the policies say. */
+/* FORCE ROW LEVEL SECURITY also restricts schema changes, because their errors can quote rows regardless of the
+ * policies. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     const struct kl_session *s = p->ctx->session;
     enum kl_rc rc = kl_auth_may_alter(kl_auth_role_at(s, t), t, p->err);
@@ -26,6 +27,8 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     return rc;
 }
 
+/* Fails with an explanation unless t can have policies: its rows must be shared, and it must not be restricted to
+ * administrators. */
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM && !kl_table_is_shared(t)) {
         kl_fail(p->err, KL_E_INVALID_SQL,
@@ -50,8 +53,8 @@ static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *
     return KL_OK;
 }
 
-/* `name ON table`, into the plan. *ret: the policy of that name, or NULL. With plan->if_exists the table may be
- * missing too: then plan->table stays NULL. */
+/* Consumes `name ON table`, checks privileges and records the table in the plan. Sets *ret to the existing policy of
+ * that name, or NULL. With IF EXISTS, a missing table is not an error and plan->table stays NULL. */
 static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const struct kl_policy **ret) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -76,6 +79,7 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
     return KL_OK;
 }
 
+/* Consumes the list of roles after TO, and replaces policy->roles with it. */
 static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
     static const struct {
         const char *name;
@@ -103,12 +107,14 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
     return KL_OK;
 }
 
-/* It is kept as it was written, since listings show it. */
+/* Consumes the keywords `words` and a parenthesized condition, if they are next. The condition is stored as it was
+ * written, because listings display it. */
 static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
     struct kl_slice text;
     if (kl_sql__take(p, words)) {
         struct kl_parser look = *p;
-        KL_TRY(kl_sql__take_check(&look, &text)); /* for its syntax errors, which have a position */
+        /* parsed here only so that syntax errors are reported with a position */
+        KL_TRY(kl_sql__take_check(&look, &text));
         KL_TRY(kl_sql__take_parens(p, &text));
         KL_TRY(kl_sql__plan_dup(p->plan, text, &text, p->err));
         *ret = text.ptr;
@@ -135,7 +141,8 @@ static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy
     return p->plan->notice != NULL ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* [TO ..] [USING (..)] [WITH CHECK (..)] over what `given` has; the result is the plan's new policy. */
+/* Consumes [TO ..] [USING (..)] [WITH CHECK (..)], validates the resulting policy and stores it in the plan. Omitted
+ * clauses keep their values from `base`. */
 static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
     uint64_t names;
@@ -216,7 +223,8 @@ enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(take_target(p, &name, &old));
     p->plan->alter->old_policy = name;
-    (void)(kl_sql__take(p, "cascade") || kl_sql__take(p, "restrict")); /* nothing depends on a policy */
+    /* both keywords are ignored, because no object can depend on a policy */
+    (void)(kl_sql__take(p, "cascade") || kl_sql__take(p, "restrict"));
     return kl_sql__need_end(p);
 }
 

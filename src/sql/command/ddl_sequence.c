@@ -1,6 +1,7 @@
-/* Columns that count: AS IDENTITY with its options, what ALTER COLUMN does to them, and ALTER SEQUENCE.
+/* Parses AS IDENTITY with its options, the identity operations of ALTER COLUMN, and ALTER SEQUENCE.
  *
- * A sequence is the DEFAULT of its column, and nothing beside it. So every change here is a SET DEFAULT. */
+ * A sequence is not a separate object but is stored as the DEFAULT of its column. Every change to a sequence is
+ * therefore planned as SET DEFAULT. */
 #include "sql/command/parse.h"
 
 struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind) {
@@ -34,7 +35,7 @@ static enum kl_rc take_number(struct kl_parser *p, const char *what, int64_t *re
     return kl_sql__take_count(p, what, -INT64_MAX, INT64_MAX, ret);
 }
 
-/* KL_E_DECLINED: none is next. */
+/* Consumes one sequence option. Returns KL_E_DECLINED if none is next. */
 static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
     struct kl_sequence *s = o->s;
     int64_t cache;
@@ -60,9 +61,9 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
         s->min = 1;
     } else if (kl_sql__take(p, "no maxvalue")) {
         s->max = INT64_MAX;
-    } else if (kl_sql__take(p, "cache")) { /* every counter is in memory */
+    } else if (kl_sql__take(p, "cache")) { /* CACHE is ignored, because every counter is already kept in memory */
         return kl_sql__take_count(p, "CACHE", 1, INT64_MAX, &cache);
-    } else if (kl_sql__take(p, "as")) { /* it has its column's type */
+    } else if (kl_sql__take(p, "as")) { /* the type is ignored, because a sequence always has its column's type */
         struct kl_declared declared;
         struct kl_type type;
         bool serial;
@@ -79,6 +80,8 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
     return KL_OK;
 }
 
+/* Completes a sequence after its options have been parsed: normalizes MAXVALUE, applies RESTART and checks the
+ * bounds. */
 static enum kl_rc end_options(struct kl_parser *p, const struct options *o) {
     struct kl_sequence *s = o->s;
     int64_t type_max = kl_sequence_max(&(struct kl_sequence){.max = INT64_MAX}, o->type);
@@ -97,7 +100,7 @@ static enum kl_rc end_options(struct kl_parser *p, const struct options *o) {
     return KL_OK;
 }
 
-/* One or more. */
+/* Consumes one or more sequence options. */
 static enum kl_rc take_options(struct kl_parser *p, struct options *o) {
     enum kl_rc rc = take_option(p, o);
     KL_TRY(rc == KL_E_DECLINED ? kl_sql__syntax_error(p) : rc);
@@ -121,7 +124,7 @@ enum kl_rc kl_sql__take_identity(struct kl_parser *p, struct kl_type type, struc
     return end_options(p, &o);
 }
 
-/* ---- changes ---- */
+/* ---- ALTER COLUMN and ALTER SEQUENCE ---- */
 
 static enum kl_rc add_identity(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a) {

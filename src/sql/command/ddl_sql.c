@@ -1,13 +1,14 @@
-/* PostgreSQL's SQL inside KalamDB's own statements: the query of a view or of CREATE TABLE AS, the
- * condition of a CHECK, a DEFAULT. The piece is handed to PostgreSQL's parser with blanks
- * in front of it, so that positions in errors are those of the whole statement. */
+/* Handles SQL in PostgreSQL's grammar that is embedded in KalamDB's own statements: the query of a view or of CREATE
+ * TABLE AS, a CHECK condition, or a DEFAULT. The fragment is padded with leading spaces before it is passed to
+ * PostgreSQL's parser, so that error positions refer to the whole statement. */
 #include "sql/bind/binder.h"
 
 #include "sql/command/parse.h"
 
 static enum kl_rc no_room(struct kl_parser *p) { return kl_sql__no_room(p->err); }
 
-/* open, blanks up to where `piece` stands in the statement, the piece, close. */
+/* Builds the input for PostgreSQL's parser: `open`, spaces up to the offset of `piece` in the statement, the piece, and
+ * `close`. The result is NUL-terminated and allocated in p->arena. */
 static enum kl_rc in_place(
     struct kl_parser *p, struct kl_slice piece, const char *open, const char *close, char **ret) {
     size_t before = (size_t)(piece.ptr - p->stmt.ptr), n_open = strlen(open);
@@ -67,7 +68,8 @@ enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret) {
 }
 
 /* ---- queries ---- */
-/* From the current token to the end of the statement, `;` left out. */
+/* Consumes and returns the text from the current token to the end of the statement, excluding any semicolon. Stores its
+ * last three tokens in `last`. */
 static struct kl_slice rest(struct kl_parser *p, struct kl_tok last[3]) {
     const char *from = p->tok.text.ptr, *to = from;
     memset(last, 0, 3 * sizeof(*last));
@@ -124,7 +126,7 @@ enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct k
         return kl_sql__unavailable(p->err, "WITH CHECK OPTION");
     }
     KL_TRY(kl_sql__bind_part(p, p->ctx, query));
-    char *text; /* for PostgreSQL's parser, whenever the text is read again */
+    char *text; /* converted to PostgreSQL's syntax, because the text is parsed again later */
     KL_TRY(kl_sql__plain_text(kl_slice_trim(query), p->arena, &text, p->err));
     *ret = kl_slice_str(text);
     return KL_OK;
@@ -168,7 +170,7 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
     return kl_sql__need_punct(p, ')');
 }
 
-/* What is known of the query's columns before it runs: their number, when it runs natively. */
+/* Only a native plan is checked, because the number of columns of other plans is not known before they run. */
 enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *what) {
     const struct kl_plan *q = p->plan->query;
     if (q->kind == KL_PLAN_SELECT && p->plan->n_columns > q->select->n_output) {
@@ -184,7 +186,7 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
     char *text;
     KL_TRY(kl_sql__take_parens(p, &cond));
     KL_TRY(in_place(p, cond, "SELECT (", ")", &text));
-    KL_TRY(kl_pg__parse(text, true, &tree, p->err)); /* its errors have a position */
+    KL_TRY(kl_pg__parse(text, true, &tree, p->err)); /* parsed only to report syntax errors with a position */
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(kl_sql__plain_text(cond, p->arena, &text, p->err));
     *ret = kl_slice_str(text);
@@ -219,7 +221,7 @@ enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *
     if (!ns.ptr || !name.ptr) {
         return no_room(p);
     }
-    /* what binding a condition looks at; nothing keeps it */
+    /* This temporary table has only the fields that binding a condition reads. No reference to it is retained. */
     struct kl_table t = {.type = def->type, .ns = ns.ptr, .name = name.ptr, .cols = cols, .n_cols = def->n_cols};
     for (size_t i = 0; i < def->n_checks; i++) {
         enum kl_rc rc = kl_sql__check_check(p, &t, def->checks[i].expr, 0);
@@ -243,6 +245,8 @@ bool kl_sql__ends_default(const struct kl_parser *p) {
     return false;
 }
 
+/* Consumes and returns the text of a DEFAULT expression. The expression ends at a comma, a closing parenthesis or a
+ * constraint keyword that is outside brackets and CASE. */
 static struct kl_slice default_text(struct kl_parser *p) {
     const char *from = p->tok.text.ptr, *to = from;
     size_t depth = 0, cases = 0;
@@ -260,7 +264,8 @@ static struct kl_slice default_text(struct kl_parser *p) {
     return kl_slice(from, (size_t)(to - from));
 }
 
-/* A constant expression is evaluated now. */
+/* Stores the bound expression e as a default. A constant is evaluated now. Any other expression is checked for a cast
+ * to `type` and stored as text. */
 static enum kl_rc fold(
     struct kl_parser *p, struct kl_slice piece, struct kl_expr *e, struct kl_type type, struct kl_default *ret) {
     struct kl_expr_builder eb = {.arena = p->arena};
@@ -288,7 +293,8 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     KL_TRY(in_place(p, piece, "SELECT (", ")", &text));
     enum kl_rc rc = kl_sql__bind_default(text, true, p->arena, &e, p->err);
     if (rc != KL_OK) {
-        /* The brackets that we put around a piece have no place in the statement. */
+        /* Clamp the error position to the expression, because the enclosing "SELECT (" and ")" are not part of the
+         * statement. */
         int start = (int)(piece.ptr - p->stmt.ptr) + 1, end = start + (int)piece.len;
         if (p->err && p->err->position > 0) {
             p->err->position = KL_MIN(KL_MAX(p->err->position, start), end);

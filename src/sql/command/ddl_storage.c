@@ -1,5 +1,5 @@
-/* CREATE, ALTER, DROP STORAGE and STORAGE CHECK. For administrators. What is not given stays NULL
- * in the plan; templates are checked by the catalog, the place itself when the plan runs. */
+/* Parses CREATE, ALTER and DROP STORAGE, and STORAGE CHECK, all of which require an administrator. Omitted clauses stay
+ * NULL in the plan. The catalog validates the templates, and the storage location is checked when the plan runs. */
 #include "sql/command/parse.h"
 
 #define MAX_ID 64
@@ -11,7 +11,7 @@ static enum kl_rc admin(struct kl_parser *p, enum kl_plan_kind kind) {
     return KL_OK;
 }
 
-/* Letters, digits, '_' and '-'. A bare id with hyphens is several tokens that touch. */
+/* An unquoted ID with hyphens is lexed as several adjacent tokens, which are joined here. */
 enum kl_rc kl_sql__take_storage_id(struct kl_parser *p, struct kl_slice *ret) {
     int at = kl_sql__here(p);
     struct kl_slice id;
@@ -46,6 +46,8 @@ struct clauses {
     const char *bucket, *region;
 };
 
+/* Consumes the string value of a clause, after an optional "=". Fails if *ret is already set, which means that the
+ * clause is repeated. */
 static enum kl_rc take_value(struct kl_parser *p, const char *what, const char **ret) {
     int at = kl_sql__here(p);
     struct kl_slice s;
@@ -73,7 +75,7 @@ static enum kl_rc take_object(struct kl_parser *p, const char *what, const char 
                      kl_slice_eq_str(kl_slice_str(what), "CREDENTIALS") ? "Credentials" : what);
 }
 
-/* KL_E_DECLINED: none of the clauses that both CREATE and ALTER have. */
+/* Consumes one of the clauses that CREATE and ALTER STORAGE share. Returns KL_E_DECLINED if none is next. */
 static enum kl_rc common_clause(struct kl_parser *p, struct kl_storage *s) {
     const struct {
         const char *word, *name, **to;
@@ -90,6 +92,7 @@ static enum kl_rc common_clause(struct kl_parser *p, struct kl_storage *s) {
     return KL_E_DECLINED;
 }
 
+/* Consumes the value of the TYPE clause and stores its canonical name in s->type. */
 static enum kl_rc take_kind(struct kl_parser *p, struct kl_storage *s) {
     static const char *const known[] = {"filesystem", "s3", "gcs", "azure"};
     struct kl_slice type;
@@ -109,6 +112,7 @@ static enum kl_rc take_kind(struct kl_parser *p, struct kl_storage *s) {
         "Invalid storage type '%.*s'. Must be 'filesystem', 's3', 'gcs', or 'azure'", KL_FMT(kl_slice_head(type, 60)));
 }
 
+/* Consumes one clause of CREATE STORAGE. BUCKET and REGION are collected in *c for fold_clauses. */
 static enum kl_rc create_clause(struct kl_parser *p, struct kl_storage *s, struct clauses *c) {
     if (kl_sql__take(p, "type")) {
         return take_kind(p, s);
@@ -126,7 +130,8 @@ static enum kl_rc create_clause(struct kl_parser *p, struct kl_storage *s, struc
     return rc == KL_E_DECLINED ? kl_sql__syntax_error(p) : rc;
 }
 
-/* BUCKET is the base of an object store, REGION a member of its configuration. */
+/* Validates the combination of clauses, and converts BUCKET into the base URL of the object store and REGION into its
+ * JSON configuration. */
 static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const struct clauses *c) {
     bool files = strcmp(s->type, "filesystem") == 0;
     if (files && (c->bucket || c->region)) {
@@ -166,14 +171,14 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
     return rc;
 }
 
-/* ---- the statements ---- */
+/* ---- Statements ---- */
 static enum kl_rc new_storage(struct kl_parser *p, struct kl_storage **ret) {
     KL_TRY(kl_sql__take_storage_id(p, &p->plan->name));
     *ret = p->plan->storage = KL_ARENA_NEW(p->arena, struct kl_storage);
     if (!*ret) {
         return kl_sql__no_room(p->err);
     }
-    (*ret)->id = p->plan->name.ptr; /* followed by a NUL, as everything in an arena */
+    (*ret)->id = p->plan->name.ptr; /* NUL-terminated, like every string that is copied into an arena */
     return KL_OK;
 }
 

@@ -1,13 +1,13 @@
-/* CREATE, ALTER, DROP TABLE. Order of refusals: what does not parse, what the caller may not do,
- * what cannot be. Whether names are taken, free or known is asked again by the catalog when the
- * change is made: this snapshot may be older by then. */
+/* Parses CREATE TABLE and DROP TABLE. Syntax errors are reported first, then missing privileges, and then invalid
+ * definitions. The catalog checks again whether names exist when it applies the change, because the snapshot used here
+ * may be outdated by then. */
 #include "sql/command/parse.h"
 #include <stdio.h>
 
 /* ---- CREATE: columns and constraints ---- */
 #define CHECKS_MAX 64
 struct columns {
-    struct kl_slice table; /* for the names of constraints */
+    struct kl_slice table; /* name of the table, used to generate constraint names */
     struct kl_column_def *list;
     size_t n, cap;
     struct kl_index_def uniques[KL_INDEXES_MAX];
@@ -30,6 +30,7 @@ static struct kl_column_def *find_column(struct columns *c, struct kl_slice name
     return NULL;
 }
 
+/* Appends a column to the list. Fails if its name is a duplicate or the table has too many columns. */
 static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const struct kl_column_def *def, int at) {
     if (find_column(c, def->name)) {
         return kl_sql__bad_table(
@@ -54,7 +55,7 @@ static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const stru
     return KL_OK;
 }
 
-/* PRIMARY KEY (a, b); the columns must have been declared before. */
+/* Parses the column list of a table-level PRIMARY KEY. The columns must already have been declared. */
 static enum kl_rc table_key(struct kl_parser *p, struct columns *c) {
     struct kl_key_columns key;
     int at = kl_sql__here(p);
@@ -75,6 +76,7 @@ static enum kl_rc table_key(struct kl_parser *p, struct columns *c) {
     return kl_sql__constraint_tail(p);
 }
 
+/* Appends a UNIQUE constraint, after checking that its columns have been declared and can be indexed. */
 static enum kl_rc push_unique(
     struct kl_parser *p, struct columns *c, struct kl_slice name, const struct kl_key_columns *key, int at) {
     if (c->n_uniques == KL_INDEXES_MAX) {
@@ -118,8 +120,8 @@ static bool check_name_taken(const struct columns *c, struct kl_slice name) {
     return false;
 }
 
-/* As PostgreSQL makes them up: table_column_check, table_check, then with a number. Cut so that
- * they stay names. */
+/* Generates an unused name for a CHECK constraint as PostgreSQL does: table_column_check or table_check, followed by a
+ * number if necessary. The parts are truncated so that the result is a valid name. */
 static enum kl_rc make_check_name(
     struct kl_parser *p, const struct columns *c, struct kl_slice column, struct kl_slice *ret) {
     int table = (int)KL_MIN(c->table.len, (size_t)26), col = (int)KL_MIN(column.len, (size_t)26);
@@ -172,8 +174,8 @@ static enum kl_rc push_foreign_key(
     return KL_OK;
 }
 
-/* Is this item of the list a constraint of the table, not a column? Words that begin one are names
- * of columns too, unless a bracket follows. */
+/* Consumes a table constraint if one is next, and sets *ret_is_constraint accordingly. UNIQUE, CHECK and EXCLUDE are
+ * treated as column names unless a parenthesis or another part of the constraint follows. */
 static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool *ret_is) {
     struct kl_slice name = KL_SLICE_NONE;
     int at = kl_sql__here(p);
@@ -210,6 +212,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
     return named ? kl_sql__syntax_error(p) : KL_OK;
 }
 
+/* Consumes a column definition, and appends the column and its inline constraints to *c. */
 static enum kl_rc column(struct kl_parser *p, struct columns *c) {
     struct kl_parsed_column col;
     int at = kl_sql__here(p);
@@ -242,7 +245,7 @@ static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
     do {
         bool is;
         if (c->n > 0 && p->tok.punct == ')') {
-            break; /* a comma too many */
+            break; /* a trailing comma is allowed */
         }
         KL_TRY(table_constraint(p, c, &is));
         KL_TRY(is ? KL_OK : column(p, c));
@@ -250,7 +253,7 @@ static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
     return kl_sql__need_punct(p, ')');
 }
 
-/* ---- CREATE: what fits what ---- */
+/* ---- CREATE: validation of options and constraints ---- */
 static enum kl_rc check_stream(struct kl_parser *p, const struct kl_table_clauses *c) {
     if (!c->has_ttl) {
         return kl_sql__bad_table(p, 0, "STREAM tables must specify 'TTL_SECONDS'");
@@ -264,6 +267,7 @@ static enum kl_rc check_stream(struct kl_parser *p, const struct kl_table_clause
     return KL_OK;
 }
 
+/* Rejects options that do not apply to the table's type or that require another option. */
 static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_clauses *c) {
     bool stream = c->type == KL_TABLE_STREAM;
     if (stream) {
@@ -295,7 +299,8 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
 
 static void fill_options(struct kl_parser *p, const struct kl_table_name *name, struct kl_table_clauses *c) {
     if (c->type == 0) {
-        /* Neither prefix nor TYPE: SHARED, but for a service account in the namespace of its own name. */
+        /* The default type is SHARED, except that it is USER when a service account creates a table in the namespace
+         * that has the account's name. */
         const struct kl_session *s = p->ctx->session;
         c->type = s->role == KL_ROLE_SERVICE && kl_slice_eq(s->user, name->ns) ? KL_TABLE_USER : KL_TABLE_SHARED;
     }
@@ -307,7 +312,8 @@ static void fill_options(struct kl_parser *p, const struct kl_table_name *name, 
     }
 }
 
-/* What CREATE TABLE and CREATE TABLE AS have in common: permission, options that fit the table's type, names. */
+/* Performs the checks that CREATE TABLE and CREATE TABLE AS share: privileges, options for the table's type, and
+ * names. */
 static enum kl_rc check_table(
     struct kl_parser *p, const struct kl_table_def *def, const struct kl_table_clauses *clauses) {
     KL_TRY(kl_auth_may_create(p->ctx->session->role, def->type, def->options.access, p->err));
@@ -325,6 +331,8 @@ static enum kl_rc check_table(
     return KL_OK;
 }
 
+/* Rejects UNIQUE constraints on a STREAM table, and UNIQUE constraints whose name is already used by another UNIQUE or
+ * CHECK constraint. */
 static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c) {
     if (p->plan->create->type == KL_TABLE_STREAM && c->n_uniques > 0) {
         return kl_sql__bad_table(
@@ -342,6 +350,7 @@ static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c
     return KL_OK;
 }
 
+/* Parses the column list and the clauses of CREATE TABLE into plan->create, and validates the definition. */
 static enum kl_rc create_columns(
     struct kl_parser *p, const struct kl_table_name *name, struct columns *cols, struct kl_table_clauses *clauses) {
     struct kl_table_def *def = p->plan->create;
@@ -375,10 +384,11 @@ static enum kl_rc create_columns(
 }
 
 /* ---- CREATE TABLE .. AS ---- */
-/* Is what stands here, after the table's name, a list of names alone, or none, so that AS follows? */
+/* Returns true if the tokens after the table name belong to CREATE TABLE AS, which has either no column list or a list
+ * of names without types. */
 static bool is_table_as(struct kl_parser p) {
     if (p.tok.punct != '(') {
-        return true; /* a table of columns has them in brackets at once */
+        return true; /* an ordinary CREATE TABLE has its column list directly after the name */
     }
     kl_sql__advance(&p);
     if (p.tok.kind != KL_TOK_WORD && p.tok.kind != KL_TOK_IDENT) {
@@ -388,6 +398,7 @@ static bool is_table_as(struct kl_parser p) {
     return p.tok.punct == ',' || p.tok.punct == ')';
 }
 
+/* Parses the rest of CREATE TABLE AS after the table name, and binds its query. */
 static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *name, struct kl_table_clauses *clauses) {
     struct kl_table_def *def = p->plan->create;
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE_AS);
@@ -407,8 +418,8 @@ static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *nam
     return kl_sql__check_name_list(p, "CREATE TABLE AS");
 }
 
-/* The connection gets the number of its namespace with the first such statement. Nobody can guess it, and none comes
- * again after a crash. */
+/* Consumes the name of a temporary table and places it in the connection's temporary namespace. That namespace gets a
+ * random number on first use, so that it cannot be guessed and is not reused after a crash. */
 static enum kl_rc take_temporary_name(struct kl_parser *p, struct kl_table_name *name) {
     struct kl_connection *c = (struct kl_connection *)p->ctx->session->connection;
     char ns[KL_TEMPORARY_NAME_BYTES];
@@ -432,6 +443,7 @@ static enum kl_rc take_temporary_name(struct kl_parser *p, struct kl_table_name 
     return kl_sql__plan_dup(p->plan, kl_slice_str(ns), &name->ns, p->err);
 }
 
+/* Parses any form of CREATE TABLE. `prefix` is the table type that was written before TABLE, or 0. */
 static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, bool temporary) {
     struct kl_table_name name;
     struct kl_table_clauses clauses = {.type = prefix};
@@ -447,7 +459,7 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
     cols->table = name.name;
-    p->plan->create->ns = name.ns; /* for a foreign key to itself */
+    p->plan->create->ns = name.ns; /* set early so that a foreign key can reference the new table itself */
     p->plan->create->name = name.name;
     KL_TRY(is_table_as(*p) ? create_as(p, &name, &clauses) : create_columns(p, &name, cols, &clauses));
     if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {

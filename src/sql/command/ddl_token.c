@@ -1,10 +1,9 @@
-/* Tokens of agents. The engine decides for whom the caller may manage them.
+/* Parses the statements that manage agent tokens. The engine checks whose tokens the caller may manage.
  *
  *   CREATE TOKEN 'name' [FOR USER 'alice'] [WITH (SCOPE = 'read, write', EXPIRES = '30 days' | 'never',
  *     NAMESPACE = 'app', MAX_READS = 100000 | NULL, MAX_WRITES = 10000 | NULL)]
- *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES [UNTIL moment] | SET (MAX_READS = .., MAX_WRITES = ..)
- *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice']
- */
+ *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES [UNTIL time] | SET (MAX_READS = .., MAX_WRITES = ..)
+ *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice'] */
 #include "sql/command/moment.h"
 #include "sql/plan/token.h"
 
@@ -14,14 +13,15 @@
 
 enum option { MAX_READS, MAX_WRITES, SCOPE, EXPIRES, NAMESPACE };
 
-/* 'name' [FOR USER 'alice'] */
+/* Starts a token plan of this kind, and consumes 'name' [FOR USER 'alice']. */
 static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     struct kl_plan_token *t = p->plan->token = KL_ARENA_NEW(p->arena, struct kl_plan_token);
     KL_TRY(t != NULL ? KL_OK : kl_sql__no_room(p->err));
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->name));
-    if (kind != KL_PLAN_CREATE_TOKEN && kl_agent_id_of(p->plan->name).len > 0) { /* a secret that was found somewhere */
+    if (kind != KL_PLAN_CREATE_TOKEN && kl_agent_id_of(p->plan->name).len > 0) {
+        /* a token may also be identified by its secret, for example after a leak */
         p->plan->name = kl_agent_id_of(p->plan->name);
     }
     struct kl_slice name = p->plan->name;
@@ -53,6 +53,8 @@ static enum kl_rc take_limit(struct kl_parser *p, const char *name, uint64_t *re
     return rc;
 }
 
+/* Consumes the value of EXPIRES, a duration or 'never'. Sets *ret_us to the wall-clock time of expiration, or to 0 for
+ * 'never'. */
 static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
     struct kl_slice text;
     struct kl_interval lifetime;
@@ -70,6 +72,7 @@ static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
                           "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");
 }
 
+/* Consumes the value of one token option into plan->token. */
 static enum kl_rc take_value(struct kl_parser *p, enum option option) {
     struct kl_plan_token *t = p->plan->token;
     struct kl_slice text;
@@ -96,7 +99,8 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
     KL_UNREACHABLE();
 }
 
-/* (name = value, ..), of the options up to `last`, each once. */
+/* Consumes (name = value, ..). Accepts only the members of enum option up to and including `last`, each at most
+ * once. */
 static enum kl_rc take_options(struct kl_parser *p, enum option last) {
     static const char *const names[] = {"max_reads", "max_writes", "scope", "expires", "namespace"};
     unsigned given = 0;

@@ -1,4 +1,4 @@
-/* CREATE, ALTER and DROP TYPE, which are about enums; an enum as the type of a column. */
+/* Parses CREATE, ALTER and DROP TYPE, which support only enums, and the name of an enum as a column's type. */
 #include "sql/command/parse.h"
 
 static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
@@ -11,7 +11,8 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
                                  : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a label cannot hold a NUL character");
 }
 
-/* Changing a type changes every table that has it. */
+/* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
+ * allowed to alter all of those tables. */
 static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op) {
     struct kl_enum_change *x = KL_ARENA_NEW(p->arena, struct kl_enum_change);
     struct kl_table_name name;
@@ -83,7 +84,7 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* A built-in type goes first, unless the name has quotes or a namespace. */
+/* A built-in type takes precedence over an enum of the same name, unless the name is quoted or qualified. */
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
     struct kl_parser look = *p, second = *p;
     struct kl_table_name name;

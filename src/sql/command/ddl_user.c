@@ -1,6 +1,8 @@
-/* CREATE, ALTER, DROP, RESTORE USER: for administrators, but for one's own password; nobody gives away more than a dba
- * may. A service account with CREATEROLE creates and drops users: the engine looks at its record. And EXPORT USER
- * DATA, which is everybody's. */
+/* Parses CREATE, ALTER, DROP and RESTORE USER, and EXPORT USER DATA.
+ *
+ * User management requires an administrator, with two exceptions. Users may change their own password, and a service
+ * account with CREATEROLE may create and drop users, which the engine verifies against the account's record. A dba
+ * cannot grant the system role. Any user may run EXPORT USER DATA. */
 #include "sql/command/parse.h"
 
 #define STORAGE_LIMIT_MAX (INT64_C(1) << 50)
@@ -20,7 +22,7 @@ static enum kl_rc start_for_service(struct kl_parser *p, enum kl_plan_kind kind)
     return p->ctx->session->role == KL_ROLE_SERVICE ? start_plan(p, kind) : start(p, kind);
 }
 
-/* CREATEROLE or NOCREATEROLE, once. */
+/* Consumes CREATEROLE or NOCREATEROLE. Returns false if neither is next, or if one was already specified. */
 static bool take_create_role(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     if (u->set_create_role) {
@@ -31,7 +33,8 @@ static bool take_create_role(struct kl_parser *p) {
     return u->set_create_role;
 }
 
-/* A user's name is data: login, token and folder have it as it is written here, quoted or not. */
+/* Consumes and validates a user name. Its case is preserved even without quotes, because logins, tokens and directories
+ * use the name exactly as written. */
 static enum kl_rc user_name(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     bool named = p->tok.kind == KL_TOK_WORD || p->tok.kind == KL_TOK_IDENT || p->tok.kind == KL_TOK_STRING;
@@ -83,7 +86,7 @@ static enum kl_rc oauth(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* FOR 'acme-%' */
+/* Consumes the pattern after FOR, such as 'acme-%', which binds a service account to the matching users. */
 static enum kl_rc acts_for(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     int at = kl_sql__here(p);
@@ -181,6 +184,7 @@ static enum kl_rc storage_limit(struct kl_parser *p) {
     return KL_OK;
 }
 
+/* Consumes one attribute of ALTER USER into plan->user. A repeated attribute is a syntax error. */
 static enum kl_rc change(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     if (!u->set_password && kl_sql__take(p, "password")) {
@@ -209,7 +213,8 @@ static enum kl_rc change(struct kl_parser *p) {
     return !u->set_storage && kl_sql__take(p, "storage") ? storage(p) : kl_sql__syntax_error(p);
 }
 
-/* Administrators change everybody; everybody else his own password, when he knows the old one. */
+/* Checks the privilege for ALTER USER. Administrators may change any user. Other users may change only their own
+ * password, and must supply the old one. */
 static enum kl_rc may_alter(struct kl_parser *p) {
     const struct kl_session *s = p->ctx->session;
     const struct kl_plan_user *u = p->plan->user;
@@ -247,7 +252,8 @@ enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* storage_mode = 'table', or 'region' with a storage_id. Returns whether the mode is 'table'. */
+/* Consumes one assignment to storage_id or storage_mode. The mode is 'table' or 'region', and *ret_table is set if it
+ * is 'table'. */
 static enum kl_rc storage_column(struct kl_parser *p, bool *ret_table) {
     struct kl_plan_user *u = p->plan->user;
     struct kl_slice mode;
@@ -266,7 +272,7 @@ static enum kl_rc storage_column(struct kl_parser *p, bool *ret_table) {
                : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "storage_mode is 'table' or 'region'");
 }
 
-/* The same as ALTER USER .. SET STORAGE. */
+/* Builds the same plan as ALTER USER .. SET STORAGE. */
 enum kl_rc kl_sql__parse_update_user(struct kl_parser *p) {
     bool table = false;
     KL_TRY(start(p, KL_PLAN_ALTER_USER));

@@ -1,15 +1,16 @@
-/* Vector indexes: what CREATE INDEX says behind USING HNSW,
+/* Parses vector index definitions. These are the part of CREATE INDEX after USING HNSW,
  *
  *   CREATE INDEX ON notes USING HNSW (embedding [vector_cosine_ops]) [WITH (m = 16, ef_construction = 128)]
  *
- * and the short forms of ALTER TABLE, which name the column alone:
+ * and the short forms of ALTER TABLE, which name only the column:
  *
  *   ALTER TABLE notes CREATE [VECTOR] INDEX embedding [USING COSINE | L2 | DOT]
  *   ALTER TABLE notes DROP [VECTOR] INDEX embedding */
 #include "sql/command/parse.h"
 
 static const struct {
-    const char *word, *label, *ops; /* label: in answers; ops: pgvector's operator class */
+    /* the metric's SQL keyword, its name in result messages, and its pgvector operator class */
+    const char *word, *label, *ops;
 } metrics[] = {
     [KL_METRIC_COSINE] = {"cosine", "Cosine", "vector_cosine_ops"},
     [KL_METRIC_L2] = {"l2", "L2", "vector_l2_ops"},
@@ -34,6 +35,7 @@ static enum kl_rc number(struct kl_parser *p, const char *what, int64_t min, int
     return KL_OK;
 }
 
+/* Consumes the optional WITH (m = .., ef_construction = ..) clause into *h. */
 static enum kl_rc options(struct kl_parser *p, struct kl_hnsw *h) {
     if (!kl_sql__take(p, "with")) {
         return KL_OK;

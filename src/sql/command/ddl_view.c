@@ -1,9 +1,11 @@
-/* CREATE VIEW, DROP VIEW. A view is the text of a SELECT, found again by name and run with the
- * rights and rows of the user who queries it; binding it here says whether it means something now. */
+/* Parses CREATE VIEW and DROP VIEW. A view is stored as the text of a SELECT. Its names are resolved each time it is
+ * queried, and it runs with the privileges and rows of the querying user. The query is bound here to check that it is
+ * currently valid. */
 #include "sql/bind/search_path.h"
 #include "sql/command/parse.h"
 
-/* WITH (security_invoker = true): so they always are. */
+/* Consumes an optional WITH (security_invoker = true), which has no effect because views always run as their caller.
+ * Rejects any other option. */
 static enum kl_rc options(struct kl_parser *p) {
     if (!kl_sql__at_word(p, "with")) {
         return KL_OK;
@@ -30,14 +32,15 @@ static enum kl_rc check_name(struct kl_parser *p, const struct kl_table_name *na
     KL_TRY(kl_name_check("view", name->name, p->err));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name->ns, name->name);
     if (!t || t->type == KL_TABLE_VIEW) {
-        return KL_OK; /* whether it may be replaced is the catalog's to say */
+        return KL_OK; /* the catalog decides whether an existing view may be replaced */
     }
     enum kl_rc rc = kl_fail_at(p->err, KL_E_EXISTS, name->position, "Table %.*s already exists", KL_FMT(t->qualified));
     kl_err_hint(p->err, "Tables and views share their names: choose another.");
     return rc;
 }
 
-/* A view finds names in one namespace when it is read, so those further along the search path are not found now. */
+/* Consumes and binds the view's query. When a view is queried, its names are resolved in a single namespace, so the
+ * rest of the search path is ignored here too. */
 static enum kl_rc take_view_query(struct kl_parser *p, struct kl_slice *ret) {
     const struct kl_sql_ctx *outside = p->ctx;
     struct kl_session session = *outside->session;

@@ -1,6 +1,8 @@
-/* DESCRIBE TABLE: one row a column, the two system columns of a table of users included.
- * DESCRIBE TABLE .. HISTORY: the same columns for each schema version, oldest first, with what
- * happened to each in that version and when; a column that a version dropped has a last row there. */
+/* Produces the results of DESCRIBE TABLE, which has one row for each column. The system columns _seq and _deleted are
+ * included, except for views and system tables.
+ *
+ * DESCRIBE TABLE .. HISTORY lists the columns of every schema version, oldest first, with the change that the version
+ * made to each column and its time. A dropped column has a final row in the version that dropped it. */
 #include "sql/command/parse.h"
 
 enum { NAME, ORDINAL, ID, TYPE, NULLABLE, KEY, DEFAULT, COMMENT, VERSION, N_COLS };
@@ -20,7 +22,8 @@ static const struct kl_sink_col columns[N_HISTORY_COLS] = {
     [CREATED_AT] = {.name = {"created_at", 10}, .type = {.id = KL_T_TIMESTAMP}, .flags = KL_COL_NOT_NULL},
 };
 
-/* text: scratch for the type and the default, borrowed by vals. */
+/* Fills `vals` with the description of one column. The type and default strings point into the scratch buffer
+ * `text`. */
 static void describe_column(uint32_t version, const struct kl_column *c, struct kl_buf *text, struct kl_val *vals) {
     kl_buf_clear(text);
     kl_type_sql_name(c->type, text);
@@ -42,6 +45,7 @@ static bool has_system_columns(const struct kl_table *t) {
     return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW;
 }
 
+/* Sends one row for each column of t to the sink, followed by the system columns if t has them. */
 static enum kl_rc describe_rows(
     const struct kl_table *t, struct kl_sink *sink, struct kl_buf *text, struct kl_err *err) {
     struct kl_val vals[N_COLS];
@@ -79,8 +83,8 @@ enum kl_rc kl_sql_describe(const struct kl_table *t, struct kl_sink *sink, struc
 /* ---- HISTORY ---- */
 struct history {
     struct kl_sink *sink;
-    struct kl_buf text;   /* type and default, of the row being made */
-    struct kl_buf change; /* what happened */
+    struct kl_buf text;   /* scratch buffer for the type and default of the current row */
+    struct kl_buf change; /* scratch buffer for the description of the current row's change */
     uint64_t n;
     struct kl_err *err;
 };
@@ -109,7 +113,8 @@ static bool same_default(const struct kl_default *a, const struct kl_default *b)
     return same;
 }
 
-/* now NULL: dropped; before NULL: added, or there from the start. Nothing: as it was. */
+/* Appends a description of how a column changed between two versions, or nothing if it is unchanged. `now` is NULL for
+ * a dropped column, and `before` is NULL for a new one. `first` is true for the table's first version. */
 static void compare(const struct kl_column *before, const struct kl_column *now, bool first, struct kl_buf *out) {
     if (!before || !now) {
         note(out, first ? "created" : before ? "dropped" : "added");

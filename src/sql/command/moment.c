@@ -1,4 +1,4 @@
-/* Moments and lengths of time, as statements about history write them. */
+/* Parses the timestamps and durations in statements about history and tokens. */
 #include "sql/command/moment.h"
 
 #define HISTORY_MAX_DAYS 3650
@@ -25,7 +25,7 @@ static bool parse_moment(struct kl_parser *p, struct kl_slice text, int64_t *ret
     return parsed;
 }
 
-/* The value of the parameter that is next; NULL: something else is, or it has none. */
+/* Returns the value of the current token if it is a parameter that has a value, and NULL otherwise. */
 static const struct kl_val *next_param(const struct kl_parser *p) {
     int64_t n;
     bool is = p->tok.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(p->tok.text, 1), &n);

@@ -1,5 +1,9 @@
-/* KalamDB's own statements, by recursive descent over the tokens of tokens.h: what the parse_*.c and
- * ddl_*.c files share. */
+/* The recursive descent parser for KalamDB's own statements, shared by the parse_*.c and ddl_*.c files. It reads the
+ * tokens of lex.h.
+ *
+ * A "take" function consumes input, and a "need" function fails if the expected input is not next. Errors are stored in
+ * p->err. KL_E_DECLINED means that the input is not the construct that the function parses, and sets no error. A parser
+ * may be copied by value to look ahead. Each parser is used by one thread. */
 #ifndef KL_SQL_COMMAND_PARSE_H
 #define KL_SQL_COMMAND_PARSE_H
 
@@ -12,273 +16,400 @@ struct kl_parser {
     const struct kl_sql_ctx *ctx;
     struct kl_slice stmt;
     struct kl_lexer scan;
-    struct kl_tok tok; /* not yet consumed */
+    struct kl_tok tok; /* the current token, which has not been consumed yet */
     struct kl_plan *plan;
-    struct kl_arena *arena; /* the plan's */
+    struct kl_arena *arena; /* arena for parsed values; the plan's arena if there is a plan */
     struct kl_params params;
     struct kl_err *err;
 };
 
-/* ---- parse_token.c ---- */
-void kl_sql__parser_init(
-    struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_err *err); /* no plan yet */
+/* ---- Tokens (parse_token.c) ---- */
+/* Initializes the parser and reads the first token. The caller sets plan, arena and params. `stmt` is borrowed. */
+void kl_sql__parser_init(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_err *err);
+/* Consumes the current token and reads the next one. */
 void kl_sql__advance(struct kl_parser *p);
+/* Returns the 1-based byte position of the current token, for use in errors. */
 static inline int kl_sql__here(const struct kl_parser *p) { return kl_sql__tok_pos(&p->scan, &p->tok); }
+/* Returns true if the current token is this unquoted word, ignoring case. Consumes nothing. */
 bool kl_sql__at_word(const struct kl_parser *p, const char *word);
-/* Consumes the word(s) if they are next: "IF NOT EXISTS" whole or not at all. */
+/* Consumes a sequence of space-separated keywords, such as "if not exists", and returns true. If any of them does not
+ * match, consumes nothing and returns false. */
 bool kl_sql__take(struct kl_parser *p, const char *words);
+/* Consumes the punctuation character `c` if it is next, and returns whether it was. */
 bool kl_sql__take_punct(struct kl_parser *p, char c);
+/* Consumes the operator `op` if it is next, and returns whether it was. */
 bool kl_sql__take_op(struct kl_parser *p, const char *op);
+/* Consumes a sequence of space-separated keywords, or fails with a syntax error. */
 enum kl_rc kl_sql__need(struct kl_parser *p, const char *words);
+/* Consumes the punctuation character `c`, or fails with a syntax error. */
 enum kl_rc kl_sql__need_punct(struct kl_parser *p, char c);
+/* Consumes the operator `op`, or fails with a syntax error. */
 enum kl_rc kl_sql__need_op(struct kl_parser *p, const char *op);
+/* Consumes any trailing semicolons, and fails with a syntax error if more input follows. */
 enum kl_rc kl_sql__need_end(struct kl_parser *p);
-enum kl_rc kl_sql__syntax_error(struct kl_parser *p); /* at the current token, in PostgreSQL's words */
-/* Values; all copied into the plan's arena. */
-enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret); /* an identifier, folded */
-/* The same as it is written where it is in quotes: for what gets this name. */
+/* Reports a syntax error at the current token, in PostgreSQL's wording, and returns KL_E_INVALID_SQL. */
+enum kl_rc kl_sql__syntax_error(struct kl_parser *p);
+/* ---- Names and values (parse_token.c). Names and strings are copied into p->arena. ---- */
+/* Consumes an identifier and folds it to lowercase, even if it is quoted. */
+enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret);
+/* Consumes an identifier, preserving its case if it is quoted. Use it for the name of a new object. */
 enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret);
-enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret); /* see kl_cat_resolve_namespace */
-/* The name of something that is made here begins: a word that is a name in quotes only is refused. */
+/* Consumes a namespace name and resolves it to the stored name; see kl_cat_resolve_namespace. */
+enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret);
+/* Fails if the current token is an unquoted reserved keyword, which cannot name a new object. A keyword that is
+ * directly followed by a dot is accepted. Consumes nothing. */
 enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p);
-/* The name that a column gets: as written where it is in quotes. */
+/* Consumes the name of a new column, preserving its case if it is quoted. Rejects unquoted reserved keywords. */
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret);
-enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret); /* 'x', or a parameter */
-/* At a parameter: its value, which must be a text.*/
+/* Consumes a string literal or a string parameter. */
+enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret);
+/* Consumes the current token, which must be a parameter, and stores its value in *ret. Fails with
+ * KL_E_INVALID_PARAMETER if the value is missing, NULL or not a string. */
 enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret);
-enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret); /* either; identifiers as written */
+/* Consumes a string literal, a string parameter or an identifier. The case of an identifier is preserved. */
+enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret);
+/* Consumes an integer, which may also be a string or a parameter, and fails unless it is between min and max,
+ * inclusive. `label` names the value in the error message. */
 enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min, int64_t max, int64_t *ret);
 struct kl_table_name {
-    struct kl_slice ns, name; /* as the catalog spells them, if it has them. ns: the session's when not given */
+    struct kl_slice ns, name; /* spelled as in the catalog if they exist; an omitted ns is resolved for the session */
     int position;
 };
-/* Of a table or view to be made: a temporary one of that name does not count. */
+/* Consumes the name of a table or view to be created. An unqualified name gets the session's namespace, even if a
+ * temporary table of that name exists. */
 enum kl_rc kl_sql__take_new_table(struct kl_parser *p, struct kl_table_name *ret);
+/* Consumes [[database.]namespace.]name and resolves the namespace. Does not check that the relation exists. */
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret);
 
-/* ---- what the statements have in common ---- */
+/* ---- Helpers shared by the statements ---- */
+/* Sets the kind of the plan that is being built. */
 void kl_sql__start_plan(struct kl_parser *p, enum kl_plan_kind kind);
+/* Looks up a table or view in the catalog snapshot, or fails with KL_E_NOT_FOUND. *ret is borrowed from the snapshot.
+ * Does not check permissions. */
 enum kl_rc kl_sql__known_table(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret);
-/* KL_E_EXEC with a hint when t is a view. */
+/* Fails with KL_E_EXEC and a hint if t is a view. */
 enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int position);
-enum kl_rc kl_sql__table_label(
-    struct kl_parser *p, const struct kl_table_name *name, struct kl_slice *ret); /* "ns.name" */
+/* Formats a table name as "namespace.name" in p->arena. */
+enum kl_rc kl_sql__table_label(struct kl_parser *p, const struct kl_table_name *name, struct kl_slice *ret);
 
-/* ---- the statements; the word(s) that chose the function are consumed ---- */
-enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix /* 0: none */);
+/* ---- Statements. The caller has consumed the keywords that select the function, which fills in p->plan. ---- */
+/* Parses CREATE [USER | SHARED | STREAM] TABLE, including CREATE TABLE AS. `prefix` is the type before TABLE. */
+enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix /* 0 if absent */);
+/* Parses CREATE TEMPORARY TABLE, which requires a connection over PostgreSQL's protocol. */
 enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p);
+/* Parses ALTER TABLE with a single operation, or ALTER VIEW .. RENAME TO. */
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p);
+/* Parses DROP TABLE with a single table. */
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
-void kl_sql__take_cascade(struct kl_parser *p); /* [CASCADE | RESTRICT] */
+void kl_sql__take_cascade(struct kl_parser *p); /* Consumes an optional CASCADE or RESTRICT, and sets plan->cascade. */
+/* Parses the rest of DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. A list of names is rejected, and
+ * `list_feature` describes that form in the error. Lists arrive here only when nested in another statement, because
+ * kl_sql_pieces splits all others. */
 enum kl_rc kl_sql__take_dropped(
     struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret);
+/* Parses CREATE NAMESPACE or CREATE SCHEMA. */
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p);
+/* Parses ALTER NAMESPACE .. SET OPTIONS. The options are stored in plan->text as a JSON object. */
 enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p);
+/* Parses DROP NAMESPACE, which also drops the namespace's contents unless RESTRICT is specified. */
 enum kl_rc kl_sql__parse_drop_namespace(struct kl_parser *p);
-enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p); /* only an empty one, unless it says CASCADE */
+/* Parses DROP SCHEMA, which drops only an empty namespace unless CASCADE is specified. */
+enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p);
+/* Parses USE [NAMESPACE] or SET NAMESPACE. Fails if the namespace does not exist. */
 enum kl_rc kl_sql__parse_use(struct kl_parser *p);
+/* Parses CREATE USER. */
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p);
+/* Parses ALTER USER, and checks that the caller may make the requested changes. */
 enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p);
-enum kl_rc kl_sql__parse_update_user(struct kl_parser *p); /* UPDATE system.users SET storage_.. */
+/* Parses UPDATE system.users SET storage_mode or storage_id, an alternative syntax for ALTER USER .. SET STORAGE. */
+enum kl_rc kl_sql__parse_update_user(struct kl_parser *p);
+/* Parses DROP USER. */
 enum kl_rc kl_sql__parse_drop_user(struct kl_parser *p);
+/* Parses RESTORE USER. With FROM, the statement restores the user's rows from a backup. */
 enum kl_rc kl_sql__parse_restore_user(struct kl_parser *p);
+/* Parses CREATE TOKEN, and applies the defaults of omitted options. */
 enum kl_rc kl_sql__parse_create_token(struct kl_parser *p);
+/* Parses ALTER TOKEN .. KEEP CHANGES or ALTER TOKEN .. SET. */
 enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p);
+/* Parses DROP TOKEN. */
 enum kl_rc kl_sql__parse_drop_token(struct kl_parser *p);
-enum kl_rc kl_sql__parse_export(struct kl_parser *p); /* EXPORT USER DATA */
+enum kl_rc kl_sql__parse_export(struct kl_parser *p); /* Parses EXPORT USER DATA. */
+/* Parses SHOW. Most forms replace p->plan with the plan of an internal SELECT. */
 enum kl_rc kl_sql__parse_show(struct kl_parser *p);
+/* Parses DESCRIBE of a table, view or topic. For a topic, replaces p->plan with the plan of an internal SELECT. */
 enum kl_rc kl_sql__parse_describe(struct kl_parser *p);
+/* Parses KILL JOB, KILL QUERY, KILL SESSION or KILL LIVE QUERY. */
 enum kl_rc kl_sql__parse_kill(struct kl_parser *p);
+/* Parses BEGIN and its transaction modes. */
 enum kl_rc kl_sql__parse_begin(struct kl_parser *p);
-enum kl_rc kl_sql__parse_start(struct kl_parser *p); /* START TRANSACTION */
+enum kl_rc kl_sql__parse_start(struct kl_parser *p); /* Parses START TRANSACTION and its transaction modes. */
+/* Parses COMMIT or END. */
 enum kl_rc kl_sql__parse_commit(struct kl_parser *p);
+/* Parses SAVEPOINT. */
 enum kl_rc kl_sql__parse_savepoint(struct kl_parser *p);
+/* Parses RELEASE [SAVEPOINT]. */
 enum kl_rc kl_sql__parse_release(struct kl_parser *p);
+/* Parses ROLLBACK or ABORT, including ROLLBACK TO [SAVEPOINT]. */
 enum kl_rc kl_sql__parse_rollback(struct kl_parser *p);
+/* Parses SET. Only statement_timeout can be changed; a few other settings are accepted with their fixed values. */
 enum kl_rc kl_sql__parse_set(struct kl_parser *p);
+/* Parses RESET of one setting, or RESET ALL. */
 enum kl_rc kl_sql__parse_reset(struct kl_parser *p);
+/* Parses CREATE [UNIQUE] INDEX. */
 enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique);
+/* Parses ALTER INDEX .. RENAME TO, which is planned as ALTER TABLE .. RENAME CONSTRAINT. */
 enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p);
+/* Parses DROP INDEX with a single index. Rejects an index that enforces a UNIQUE constraint. */
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p);
+/* Parses CREATE [OR REPLACE] VIEW and binds the view's query. */
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace);
+/* Parses DROP VIEW with a single view. */
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p);
+/* Parses CREATE STORAGE. */
 enum kl_rc kl_sql__parse_create_storage(struct kl_parser *p);
+/* Parses ALTER STORAGE .. SET. */
 enum kl_rc kl_sql__parse_alter_storage(struct kl_parser *p);
+/* Parses DROP STORAGE. */
 enum kl_rc kl_sql__parse_drop_storage(struct kl_parser *p);
+/* Consumes a quoted or unquoted storage ID of 1 to 64 letters, digits, underscores and hyphens. */
 enum kl_rc kl_sql__take_storage_id(struct kl_parser *p, struct kl_slice *ret);
+/* Parses STORAGE CHECK. */
 enum kl_rc kl_sql__parse_check_storage(struct kl_parser *p);
+/* Parses [STORAGE] FLUSH of one table or of all tables in a namespace. */
 enum kl_rc kl_sql__parse_flush(struct kl_parser *p);
+/* Parses [STORAGE] COMPACT of one table or of all tables in a namespace. */
 enum kl_rc kl_sql__parse_compact(struct kl_parser *p);
+/* Parses the CLUSTER statements, which manage the nodes and the log of a cluster. */
 enum kl_rc kl_sql__parse_cluster(struct kl_parser *p);
+/* Parses BACKUP DATABASE or BACKUP USER. */
 enum kl_rc kl_sql__parse_backup(struct kl_parser *p);
+/* Parses RESTORE DATABASE. */
 enum kl_rc kl_sql__parse_restore(struct kl_parser *p);
+/* Parses RESTORE TABLE. */
 enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p);
-enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user); /* of a user: what follows FROM */
-/* A namespace into plan->name; a place of backups, 'path' or STORAGE 'id' 'path', into plan->text. */
+/* Parses the rest of RESTORE USER after FROM. `user` must remain valid as long as the plan. */
+enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user);
+/* Consumes the namespace to back up or restore, and stores it in plan->name. Rejects system namespaces. */
 enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist);
+/* Consumes a backup location, 'path' or STORAGE 'id' 'path', and stores it in plan->text. */
 enum kl_rc kl_sql__take_backup_location(struct kl_parser *p);
-enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p); /* BACKUP SCHEDULE, as in the next ones */
+enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p); /* Parses CREATE BACKUP SCHEDULE. */
+/* Parses ALTER BACKUP SCHEDULE with PAUSE, RESUME or RUN. */
 enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
+/* Parses DROP BACKUP SCHEDULE. */
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
+/* Parses COMMENT ON TABLE, VIEW or COLUMN. */
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p);
+/* Parses CREATE TOPIC. */
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p);
+/* Parses ALTER TOPIC, which changes a topic's options, sources, consumer groups or standing queries. */
 enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p);
+/* Parses DROP TOPIC. */
 enum kl_rc kl_sql__parse_drop_topic(struct kl_parser *p);
+/* Parses CLEAR TOPIC. */
 enum kl_rc kl_sql__parse_clear_topic(struct kl_parser *p);
+/* Parses CONSUME FROM, which reads messages from a topic. */
 enum kl_rc kl_sql__parse_consume(struct kl_parser *p);
+/* Parses ACK, which acknowledges messages for a consumer group. */
 enum kl_rc kl_sql__parse_ack(struct kl_parser *p);
+/* Parses NACK, the negative acknowledgment of a message. */
 enum kl_rc kl_sql__parse_nack(struct kl_parser *p);
+/* Parses PUBLISH TO, which appends a message to a topic. */
 enum kl_rc kl_sql__parse_publish(struct kl_parser *p);
-/* COPY .. TO STORAGE and FROM STORAGE. KL_E_DECLINED: it is another COPY, of which nothing is consumed. */
+/* Parses COPY .. TO STORAGE or COPY .. FROM STORAGE; the latter replaces p->plan with an INSERT plan. Returns
+ * KL_E_DECLINED without consuming anything for other forms of COPY. */
 enum kl_rc kl_sql__parse_copy_storage(struct kl_parser *p);
-enum kl_rc kl_sql__parse_copy(struct kl_parser *p);      /* .. FROM STDIN */
-enum kl_header kl_sql__take_header(struct kl_parser *p); /* [true | false | match], behind HEADER */
+/* Parses COPY .. FROM STDIN, and delegates the other forms to kl_sql__parse_copy_storage. */
+enum kl_rc kl_sql__parse_copy(struct kl_parser *p);
+/* Consumes the optional value of the COPY option HEADER (true, false, on, off or match). The default is true. */
+enum kl_header kl_sql__take_header(struct kl_parser *p);
 
-/* ---- ddl_column.c, ddl_options.c ---- */
-/* name type constraint... ; def.pk_pos is 1 for an inline PRIMARY KEY. */
+/* ---- Columns and table options (ddl_column.c, ddl_options.c, ddl_clauses.c) ---- */
+/* Maximum number of CHECK constraints in the definition of one column. */
 #define KL_COLUMN_CHECKS_MAX 8
+/* A parsed column definition with its inline constraints. def.pk_pos is 1 for an inline PRIMARY KEY. */
 struct kl_parsed_column {
     struct kl_column_def def;
     bool unique;
     struct kl_slice unique_name, pk_name;
     struct kl_check_def checks[KL_COLUMN_CHECKS_MAX];
     size_t n_checks;
-    struct kl_foreign_key_def references; /* n_cols 0: it has none */
+    struct kl_foreign_key_def references; /* the REFERENCES constraint; n_cols is 0 if the column has none */
 };
+/* Parses a column definition: a name, a type, and then constraints in any order. */
 enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *ret);
-/* A type as written; ret_serial: a name of the SERIAL family, which brings its default along. */
+/* Consumes a type name with its modifiers. *ret_declared records how the type was declared, for example as VARCHAR(n).
+ * *ret_serial is set for the SERIAL types, which imply a sequence default. */
 enum kl_rc kl_sql__take_type(
     struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial);
-/* What follows DEFAULT, for a column of this name and type. */
+/* Consumes the expression after DEFAULT and checks that it suits `type`. `column` is used in error messages. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);
-/* DEFERRABLE and the like behind a constraint: what is true anyway, the rest refused by name. */
+/* Consumes the attributes after a constraint. Accepts NOT DEFERRABLE and INITIALLY IMMEDIATE, which are always in
+ * effect, and fails with KL_E_UNSUPPORTED for others, such as DEFERRABLE or NOT VALID. */
 enum kl_rc kl_sql__constraint_tail(struct kl_parser *p);
-/* "CHECK is not available in this version" at the current token, with a hint or NULL. */
+/* Fails with KL_E_UNSUPPORTED and "<feature> is not available in this version" at the current token. `hint` may be
+ * NULL. */
 enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint);
-/* What CREATE TABLE collects behind its columns. */
+/* The options and clauses that follow the column list of CREATE TABLE. */
 struct kl_table_clauses {
-    enum kl_table_type type; /* 0: not said */
+    enum kl_table_type type; /* table type, or 0 if it was not specified */
     struct kl_table_options options;
     bool has_access, has_ttl, has_flush, has_retention, has_user_storage, has_max_buffer, has_scope, has_on_erase,
         ephemeral, has_on_commit;
     struct kl_slice owner_column;
 };
-/* Up to the end of the statement, or AS. */
+/* Parses the clauses after the column list, up to the end of the statement or AS. The caller initializes *ret. */
 enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clauses *ret);
-/* The value of OWNER_COLUMN or ON_ERASE; KL_E_DECLINED: the option has another name. OWNER_COLUMN = NULL gives an empty
- * name that is not KL_SLICE_NONE. */
+/* Consumes the value of the option `name` if it is OWNER_COLUMN or ON_ERASE, and returns KL_E_DECLINED otherwise.
+ * OWNER_COLUMN = NULL sets c->owner_column to an empty slice with a non-NULL pointer, unlike an omitted option. */
 enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, struct kl_table_clauses *c);
+/* Converts the name of an access level to its enum value, ignoring case. An unknown name is an error at `position`. */
 enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int position, enum kl_access *ret);
-/* "Invalid CREATE TABLE statement: ..." */
+/* Fails with KL_E_INVALID_SQL and a message that has the prefix "Invalid CREATE TABLE statement: ". */
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) KL_PRINTF(3, 4);
 
-/* `_seq` and its like are not changed. verb: "drop". */
+/* Fails if `name` starts with an underscore, as system columns such as _seq do. `verb` names the attempted operation in
+ * the message, for example "drop". */
 enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
 /* Rejects the plan if the caller is a bound service account and the statement concerns all users (bound_account.c). */
 enum kl_rc kl_sql__check_bound_account(const struct kl_parser *p);
-/* Whether the caller may change the table's definition or its indexes (ddl_policy.c). */
+/* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
 
-/* ---- ddl_sequence.c ---- */
-struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind); /* 1, 2, 3 */
-/* GENERATED .. AS IDENTITY [(options)] for a column of this type. KL_E_DECLINED: something else is next. */
+/* ---- Sequences and identity columns (ddl_sequence.c) ---- */
+/* Returns a column default for a new sequence that starts at 1 and increments by 1. */
+struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind);
+/* Consumes GENERATED .. AS IDENTITY [(options)] for a column of this type. Returns KL_E_DECLINED if that clause is not
+ * next. */
 enum kl_rc kl_sql__take_identity(struct kl_parser *p, struct kl_type type, struct kl_default *ret);
-/* ALTER COLUMN .. ADD GENERATED, SET GENERATED, DROP IDENTITY, RESTART and the like. KL_E_DECLINED. */
+/* Parses the identity operations of ALTER COLUMN, such as ADD GENERATED, SET GENERATED, DROP IDENTITY and RESTART, into
+ * *a. Returns KL_E_DECLINED if none is next. */
 enum kl_rc kl_sql__alter_identity(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a);
-/* STREAM rows have no counters: such a column gets snowflakes. */
+/* Replaces a sequence default with SNOWFLAKE_ID(), makes the column a BIGINT and sets a notice. Other columns are left
+ * unchanged. This is for STREAM tables, which do not support sequences. */
 void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c);
+/* Parses ALTER SEQUENCE, which is planned as a change to the default of the column that owns the sequence. */
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 
-/* ---- parse_maintenance.c: statements of PostgreSQL that have little or nothing to do here ---- */
+/* ---- PostgreSQL statements that have little or no effect in KalamDB (parse_maintenance.c) ---- */
+/* Parses VACUUM, which only returns a notice. */
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
+/* Parses ANALYZE, which only returns a notice. */
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p);
+/* Parses CREATE EXTENSION. Accepts uuid-ossp, pgcrypto and vector with a notice, and rejects other extensions. */
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p);
+/* Parses LOCK [TABLE] with a single table. */
 enum kl_rc kl_sql__parse_lock(struct kl_parser *p);
-/* At the name of a storage parameter, such as fillfactor: takes it with its value, and says so in the notice.
- * KL_E_DECLINED: it is none. */
+/* Consumes a PostgreSQL storage parameter (fillfactor or autovacuum_*) with its value, and sets a notice that it has no
+ * effect. Returns KL_E_DECLINED if the current token is not such a parameter. */
 enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p);
 
-/* ---- ddl_index.c ---- */
+/* ---- Indexes (ddl_index.c) ---- */
 struct kl_key_columns {
     struct kl_slice names[KL_INDEX_COLS_MAX];
     int positions[KL_INDEX_COLS_MAX];
     size_t n;
 };
-/* (a, b): names, none of them twice. what: "UNIQUE". */
+/* Consumes a parenthesized list of distinct column names. `label` names the constraint in error messages, for example
+ * "UNIQUE". */
 enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key_columns *ret);
-/* May columns of this type be ordered by an index? */
+/* Fails with KL_E_TYPE unless a column of this type can be part of an index key. */
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position);
-/* ALTER TABLE .. ADD [CONSTRAINT name] UNIQUE: behind the word. The plan becomes CREATE_INDEX. */
+/* Parses what follows UNIQUE in ALTER TABLE .. ADD [CONSTRAINT name] UNIQUE, and turns the plan into a CREATE_INDEX
+ * plan. */
 enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl_slice name);
 
-/* The plan becomes CREATE_INDEX over these columns of t. */
+/* Checks the key columns against t, and turns the plan into a CREATE_INDEX plan for `def` on those columns. */
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def);
 
-/* ---- ddl_type.c ---- */
+/* ---- Enum types (ddl_type.c) ---- */
+/* Parses CREATE TYPE .. AS ENUM. */
 enum kl_rc kl_sql__parse_create_type(struct kl_parser *p);
+/* Parses ALTER TYPE with ADD VALUE, RENAME VALUE or RENAME TO. */
 enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p);
+/* Parses DROP TYPE with a single type. */
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p);
-/* The name of an enum, copied into the plan. *ret NULL: something else is next, and nothing is consumed. */
+/* Consumes the name of an enum type, and sets *ret to a copy of the type in p->arena. If the next token does not name
+ * an enum, sets *ret to NULL and consumes nothing. */
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret);
 
-/* ---- ddl_foreign_key.c ---- */
-enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def); /* behind the word */
+/* ---- Foreign keys (ddl_foreign_key.c) ---- */
+/* Parses the parent table, its columns and the rules that follow REFERENCES into *def. */
+enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def);
+/* Parses what follows FOREIGN KEY: the columns and the REFERENCES clause. `name` is the constraint's name, or empty. */
 enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret);
-enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a); /* .. CONSTRAINT */
+/* Parses the name after ALTER TABLE .. VALIDATE CONSTRAINT, and checks that t has such a constraint. */
+enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
+/* Parses SET CONSTRAINTS with DEFERRED or IMMEDIATE. */
 enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p);
 
-/* ---- ddl_vector_index.c ---- */
-/* What stands behind USING HNSW. */
+/* ---- Vector indexes (ddl_vector_index.c) ---- */
+/* Parses the column, operator class and options that follow USING HNSW. */
 enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, struct kl_index_def *def);
-void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct kl_buf *out); /* the same, written */
-/* ALTER TABLE .. CREATE | DROP [VECTOR] INDEX column, behind the first word. */
+/* Appends the USING hnsw clause of the index to `out`. `column` must already be quoted if necessary. */
+void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct kl_buf *out);
+/* Parses what follows CREATE in ALTER TABLE .. CREATE [VECTOR] INDEX column, and turns the plan into a CREATE_INDEX
+ * plan. */
 enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t);
+/* Parses what follows DROP in ALTER TABLE .. DROP [VECTOR] INDEX column, and turns the plan into a DROP_INDEX plan. */
 enum kl_rc kl_sql__drop_vector_index(struct kl_parser *p, struct kl_table *t);
 
-/* ---- ddl_policy.c ---- */
+/* ---- Row-level security (ddl_policy.c) ---- */
+/* Parses CREATE POLICY and validates its conditions. */
 enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p);
+/* Parses ALTER POLICY. Omitted clauses keep their current values. */
 enum kl_rc kl_sql__parse_alter_policy(struct kl_parser *p);
+/* Parses DROP POLICY. */
 enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p);
-/* ENABLE ROW LEVEL SECURITY and its like. KL_E_DECLINED: something else is next. */
+/* Consumes ENABLE, DISABLE, FORCE or NO FORCE ROW LEVEL SECURITY into *a. Returns KL_E_DECLINED if none of them is
+ * next. */
 enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
 
-/* ---- show_create.c ---- */
-/* The statement that makes the table or view anew, and its indexes and comments. */
+/* ---- SHOW CREATE TABLE (show_create.c) ---- */
+/* Appends to `out` the statements that recreate the table or view, with its indexes, comments, policies and foreign
+ * keys. */
 void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out);
 
-/* ---- show_postgres.c ---- */
-/* The same for PostgreSQL: the table; what follows its rows; its foreign keys; what holds expressions. */
+/* ---- SHOW CREATE TABLE .. FOR POSTGRESQL (show_postgres.c) ---- */
+/* Number of parts in a PostgreSQL definition. In order, they hold the table; the statements to run after loading its
+ * rows, such as keys and indexes; its foreign keys; and everything that contains expressions. */
 #define KL_POSTGRES_PARTS 4
+/* Appends to `parts` the statements that recreate the table or view in PostgreSQL. The caller owns the buffers. */
 void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, struct kl_buf parts[KL_POSTGRES_PARTS]);
 
-/* ---- ddl_sql.c: PostgreSQL's SQL inside our statements ---- */
-/* What stands between brackets, as written. */
+/* ---- Queries and expressions that are embedded in KalamDB's statements (ddl_sql.c) ---- */
+/* Consumes nonempty text in balanced parentheses. *ret is the text inside them, and points into the statement. */
 enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret);
-/* An expression up to a comma or the end, with as many brackets closed as opened. */
+/* Consumes an expression up to a top-level comma or the end of the statement, checking only that its brackets are
+ * balanced. *ret points into the statement. */
 enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret);
-/* The rest of the statement is a SELECT: binds it into plan->query; ret: its text for PostgreSQL's
- * parser. ret_with_data: WITH [NO] DATA may follow; NULL: not. */
+/* Consumes the rest of the statement as a SELECT and binds it into plan->query. *ret is its text, converted for
+ * PostgreSQL's parser. If ret_with_data is not NULL, a trailing WITH [NO] DATA is accepted, and *ret_with_data is false
+ * only for WITH NO DATA. */
 enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct kl_slice *ret);
-/* Binds a SELECT that stands in the statement into plan->query. */
+/* Binds `query`, which must be a SELECT and a slice of p->stmt, into plan->query. */
 enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query);
-/* (a, b) into plan->columns. */
+/* Consumes a parenthesized list of distinct names for new columns, and stores it in plan->columns. */
 enum kl_rc kl_sql__take_name_list(struct kl_parser *p);
+/* Fails if plan->columns has more names than plan->query has columns. `label` names the statement in the message. */
 enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *what);
-/* star_text.c: the stars of a query's select lists written out, where their columns are known. The
- * text ends with a NUL before and after. */
+/* Replaces each * in the top-level select lists of *text with its columns, if they are known, and rebinds plan->query.
+ * *text must be NUL-terminated, and so is the result (star_text.c). */
 enum kl_rc kl_sql__write_out_stars(struct kl_parser *p, struct kl_slice *text);
-/* The brackets behind CHECK: a condition that parses. */
+/* Consumes the parenthesized condition after CHECK and checks its syntax. *ret is the condition, converted for
+ * PostgreSQL's parser and allocated in p->arena. */
 enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
-/* And one that means something over this table, over the table to be made. */
+/* Validates a CHECK condition by binding it against t. An error without a position is given `position`. */
 enum kl_rc kl_sql__check_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
+/* Validates all CHECK conditions of a table definition by binding them against its columns. */
 enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *def);
-/* At a word that ends a DEFAULT: constraints of a column begin with it. */
+/* Returns true if the current token starts a column constraint or modifier, and therefore ends a DEFAULT expression. */
 bool kl_sql__ends_default(const struct kl_parser *p);
-/* Any expression behind DEFAULT: a constant one becomes a LITERAL, of its own type, every
- * other one an EXPR. */
+/* Consumes an arbitrary DEFAULT expression. A constant expression is evaluated into a KL_DEFAULT_LITERAL, which is not
+ * yet cast to `type`. Any other expression becomes a KL_DEFAULT_EXPR. */
 enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, struct kl_default *ret);
 
 #endif

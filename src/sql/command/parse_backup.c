@@ -1,10 +1,10 @@
-/* BACKUP DATABASE [ns] TO place, BACKUP USER 'pattern' TO place, and what brings rows back:
+/* Parses BACKUP DATABASE [ns] TO location, BACKUP USER 'pattern' TO location, and the statements that restore rows:
  *
- *   RESTORE DATABASE [ns] FROM place [TO TIMESTAMP '...']
- *   RESTORE TABLE t [FOR USER 'x'] FROM place [TO TIMESTAMP '...'] [INTO t2]
- *   RESTORE USER 'x' FROM place [TO TIMESTAMP '...']
+ *   RESTORE DATABASE [ns] FROM location [TO TIMESTAMP '...']
+ *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [INTO t2]
+ *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...']
  *
- * A place is 'path' or STORAGE 'id' 'path'. */
+ * A location is either 'path' or STORAGE 'id' 'path'. */
 #include "sql/command/parse.h"
 
 enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
@@ -21,7 +21,7 @@ enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
     return KL_OK;
 }
 
-/* A path in a storage stands in the plan as "storage://id/path". */
+/* A path within a storage is recorded in the plan as "storage://id/path". */
 enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) {
     struct kl_slice id, path;
     if (!kl_sql__take(p, "storage")) {
@@ -34,6 +34,7 @@ enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) {
     return text ? KL_OK : kl_sql__no_room(p->err);
 }
 
+/* Consumes an optional TO TIMESTAMP clause, whose time must be in the past, and stores the time in the plan. */
 static enum kl_rc take_moment(struct kl_parser *p) {
     struct kl_slice text;
     struct kl_val v;
@@ -52,7 +53,7 @@ static enum kl_rc take_moment(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* What follows DATABASE. */
+/* Parses what follows BACKUP DATABASE or RESTORE DATABASE. `before_path` is the keyword that precedes the location. */
 static enum kl_rc parse(struct kl_parser *p, const char *before_path) {
     if (!kl_sql__take(p, before_path)) {
         KL_TRY(kl_sql__take_database(p, p->plan->kind == KL_PLAN_BACKUP));
@@ -100,7 +101,6 @@ static enum kl_rc start_restore_rows(struct kl_parser *p) {
     return p->plan->restore_table != NULL ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* After RESTORE USER 'x'. */
 enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user) {
     KL_TRY(start_restore_rows(p));
     p->plan->restore_table->user = user;
@@ -119,7 +119,8 @@ static enum kl_rc check_new_table(struct kl_parser *p, const struct kl_table_nam
                      KL_FMT(name->name));
 }
 
-/* at: where FOR USER stands, or could. */
+/* Checks that a table can be restored in place: a USER table requires FOR USER, and a SHARED table does not allow it. A
+ * table that does not exist passes. `at` is the position where FOR USER is or could be. */
 static enum kl_rc check_old_table(struct kl_parser *p, const struct kl_table_name *name, int at) {
     const struct kl_table *t = kl_cat_table(p->ctx->cat, name->ns, name->name);
     bool of_user = p->plan->restore_table->user.len > 0;
@@ -137,7 +138,7 @@ static enum kl_rc check_old_table(struct kl_parser *p, const struct kl_table_nam
                      p->err, KL_E_EXEC, name->position, "%s has no rows that a backup could hold", t->qualified.ptr);
 }
 
-/* The table need not exist any more. */
+/* The table does not have to exist, so a dropped table can be restored. */
 enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p) {
     struct kl_table_name from, into = {0};
     KL_TRY(start_restore_rows(p));

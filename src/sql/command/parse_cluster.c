@@ -1,10 +1,10 @@
-/* Statements about the servers of a cluster:
+/* Parses the statements that manage the nodes of a cluster:
  *
  *   CLUSTER TRANSFER LEADER id | STEPDOWN | TRIGGER ELECTION
  *   CLUSTER JOIN id [RPC] host:port [API] url | REMOVE id
  *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR | UPGRADE
  *
- * Two words may have a hyphen between them. Addresses may stand without quotes. */
+ * The two keywords of an action may be joined with a hyphen. Addresses may be written without quotes. */
 #include "sql/command/parse.h"
 
 #include <ctype.h>
@@ -12,7 +12,7 @@
 #define ADDRESS_MAX 255
 
 static const struct {
-    const char *first, *second; /* words; second may be NULL */
+    const char *first, *second; /* the action's keywords; the second is NULL if there is only one */
     enum kl_cluster_action action;
     const char *name, *form;
 } actions[] = {
@@ -35,7 +35,8 @@ static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
     return KL_OK;
 }
 
-/* An address without quotes is no token: it reaches to the next blank. */
+/* Consumes an unquoted address. It is not a single SQL token, so the raw text is read up to the next white space or
+ * semicolon. */
 static struct kl_slice take_unquoted(struct kl_parser *p) {
     const char *start = p->tok.text.ptr, *end = start;
     while (end < p->scan.end && *end != ';' && !isspace((unsigned char)*end)) {
@@ -46,10 +47,11 @@ static struct kl_slice take_unquoted(struct kl_parser *p) {
     return kl_slice(start, (size_t)(end - start));
 }
 
+/* Consumes a quoted or unquoted address, optionally preceded by the keyword `label`. *ret is allocated in p->arena. */
 static enum kl_rc take_address(struct kl_parser *p, const char *label, const char **ret) {
     struct kl_slice text;
     if (kl_sql__at_word(p, label) && p->scan.cur < p->scan.end && isspace((unsigned char)*p->scan.cur)) {
-        kl_sql__advance(p); /* else a host's name begins so */
+        kl_sql__advance(p); /* without white space after it, the word would be the start of a host name */
     }
     int at = kl_sql__here(p);
     if (p->tok.kind == KL_TOK_END || p->tok.punct == ';') {
@@ -67,6 +69,7 @@ static enum kl_rc take_address(struct kl_parser *p, const char *label, const cha
     return *ret ? KL_OK : kl_sql__no_room(p->err);
 }
 
+/* Consumes the operands that c->action requires, if any. */
 static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) {
     int64_t upto;
     switch (c->action) {
@@ -87,7 +90,7 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
     }
 }
 
-/* Behind the first word of actions[i]. */
+/* Parses the rest of the statement after the first keyword of actions[i]. */
 static enum kl_rc take_action(struct kl_parser *p, size_t i) {
     struct kl_plan_cluster *c = KL_ARENA_NEW(p->arena, struct kl_plan_cluster);
     if (c == NULL) {
@@ -105,6 +108,7 @@ static enum kl_rc take_action(struct kl_parser *p, size_t i) {
     return kl_sql__need_end(p);
 }
 
+/* Reports an unsupported or unknown CLUSTER action. For an unknown one, the hint lists the valid actions. */
 static enum kl_rc refuse_other(struct kl_parser *p) {
     struct kl_buf all = {0};
     if (kl_sql__at_word(p, "list") || kl_sql__at_word(p, "status") || kl_sql__at_word(p, "ls")) {

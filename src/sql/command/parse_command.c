@@ -1,9 +1,10 @@
-/* Which statement of KalamDB's own is it? And the answer for those that this version does not have,
- * with the role asked first where the statement is for administrators. */
+/* Dispatches KalamDB's own statements by their leading keywords, and reports an error for statements that this version
+ * does not support. If an unsupported statement would require a privilege, the privilege is checked first. */
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
 
+/* Parses CREATE of a table, view, index or user. Returns KL_E_DECLINED for any other kind of object. */
 static enum kl_rc create(struct kl_parser *p) {
     static const struct {
         const char *words;
@@ -30,7 +31,8 @@ static enum kl_rc create(struct kl_parser *p) {
     return kl_sql__take(p, "user") ? kl_sql__parse_create_user(p) : KL_E_DECLINED;
 }
 
-/* KL_E_DECLINED: none of ours; nothing is reported yet. */
+/* Calls the parser that matches the statement's leading keywords. Returns KL_E_DECLINED, without setting an error, if
+ * none matches. */
 static enum kl_rc dispatch(struct kl_parser *p) {
     static const struct {
         const char *word;
@@ -79,7 +81,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
     return KL_E_DECLINED;
 }
 
-/* ---- what is not here ---- */
+/* ---- Unsupported statements ---- */
 #define ANYONE (-1)
 static const struct {
     const char *words, *name;
@@ -99,7 +101,7 @@ static const struct {
     {"revoke", "REVOKE", ANYONE},
 };
 
-/* Refuses a statement by its name, and says what takes its place. */
+/* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
 static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
     static const char rights[] = "Rights come from an account's role, and from CREATE POLICY: leave it out.",
                       database[] = "A namespace takes its place: CREATE NAMESPACE. For `prisma migrate dev`, set "
@@ -128,8 +130,8 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
     return rc;
 }
 
-/* "create  function f ..." as "CREATE FUNCTION": the first words, for a statement that PostgreSQL
- * knows and we do not. */
+/* Rejects a statement that PostgreSQL accepts but KalamDB does not support. The error names it by its first words in
+ * uppercase, for example "CREATE FUNCTION". */
 static enum kl_rc name_unknown(struct kl_parser *p) {
     char name[80];
     size_t n = 0;
@@ -156,6 +158,8 @@ static enum kl_rc name_unknown(struct kl_parser *p) {
     return refuse_statement(n > 0 ? name : "this statement", p->err);
 }
 
+/* Reports the error for text that none of KalamDB's parsers recognized: an unsupported statement, a syntax error or an
+ * empty statement. Always fails. */
 static enum kl_rc parse_other(struct kl_parser *p) {
     struct kl_plan *plan = p->plan;
     kl_sql__parser_init(p, p->ctx, p->stmt, p->err);
@@ -171,7 +175,7 @@ static enum kl_rc parse_other(struct kl_parser *p) {
                        : refuse_statement(absent[i].name, p->err);
         }
     }
-    /* Not ours: PostgreSQL's parser says where it stops being SQL. */
+    /* The statement is unknown, so let PostgreSQL's parser find the position of any syntax error. */
     struct kl_arena scratch;
     PgQuery__ParseResult *tree = NULL;
     char *text;
@@ -189,7 +193,7 @@ static enum kl_rc parse_other(struct kl_parser *p) {
     return nothing ? kl_fail(p->err, KL_E_EMPTY_SQL, "No SQL statements provided") : name_unknown(p);
 }
 
-/* How the statement is written, for one that stops being one and that PostgreSQL's manual does not have. */
+/* Adds a syntax summary as the hint of an error that has none, for statements that are not in PostgreSQL's manual. */
 static void hint_form(const struct kl_parser *p) {
     static const struct {
         enum kl_plan_kind kind;

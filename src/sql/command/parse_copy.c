@@ -1,14 +1,15 @@
-/* COPY t (a, b) FROM STDIN WITH (FORMAT csv, HEADER): rows that follow the statement in the request.
+/* Parses COPY t (a, b) FROM STDIN WITH (FORMAT csv, HEADER), whose rows follow the statement in the request.
  *
- * It is planned as INSERT INTO t (a, b), whose rows come later. Options are written as in PostgreSQL, also without
- * brackets: WITH CSV HEADER. */
+ * The statement is planned as INSERT INTO t (a, b), and the rows are supplied during execution. Options use
+ * PostgreSQL's syntax, including the form without parentheses: WITH CSV HEADER. */
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
-#define REFUSED_MAX 1000 /* rows that may be left out: they are kept in memory */
+#define REFUSED_MAX 1000 /* maximum number of rows that COPY may reject; limited because they are kept in memory */
 
 /* ---- options ---- */
 
+/* Consumes the value of the FORMAT option. */
 static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_copy *c) {
     static const struct {
         const char *name;
@@ -29,7 +30,7 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_copy *c) {
     return KL_E_INVALID_SQL;
 }
 
-/* One byte that ends no line. */
+/* Consumes the value of DELIMITER or QUOTE, which must be a single byte other than a line break or a backslash. */
 static enum kl_rc take_sign(struct kl_parser *p, const char *option, char *ret) {
     int at = kl_sql__here(p);
     struct kl_slice text;
@@ -82,11 +83,12 @@ static enum kl_rc take_reject_limit(struct kl_parser *p, struct kl_plan_copy *c)
     return KL_OK;
 }
 
+/* Consumes one option of COPY .. FROM STDIN into *c. */
 static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_copy *c) {
     if (kl_sql__take(p, "format")) {
         return take_format(p, c);
     }
-    if (kl_sql__take(p, "csv")) { /* as it was written before PostgreSQL 9 */
+    if (kl_sql__take(p, "csv")) { /* the syntax that PostgreSQL used before version 9 */
         c->format = KL_COPY_CSV;
         return KL_OK;
     }
@@ -125,6 +127,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_copy *c) {
     return KL_E_INVALID_SQL;
 }
 
+/* Consumes all options up to the end of the statement, validates their combination and applies the defaults. */
 static enum kl_rc take_options(struct kl_parser *p, struct kl_plan_copy *c) {
     kl_sql__take(p, "with");
     if (kl_sql__take_punct(p, '(')) {
@@ -138,7 +141,7 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_plan_copy *c) {
         }
     }
     KL_TRY(kl_sql__need_end(p));
-    /* What does not go together. */
+    /* Reject options that do not apply to the format. */
     bool csv = c->format == KL_COPY_CSV || c->format == KL_COPY_TSV;
     bool json = c->format == KL_COPY_JSON || c->format == KL_COPY_JSONL;
     const char *option = json && c->delimiter != '\0'           ? "DELIMITER"
@@ -158,9 +161,10 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_plan_copy *c) {
                : KL_OK;
 }
 
-/* ---- the table ---- */
+/* ---- The target table ---- */
 
-/* Target: "t (a, b)" as it stands in the statement, which has so many columns. */
+/* Binds the INSERT that the copied rows are written with into plan->query. `target` is the text "t (a, b)" within the
+ * statement, and `columns` is the number of target columns. */
 static enum kl_rc plan_insert(struct kl_parser *p, struct kl_slice target, size_t columns, bool skips_existing) {
     static const char start[] = "INSERT INTO ";
     struct kl_buf text = {0};
@@ -179,13 +183,13 @@ static enum kl_rc plan_insert(struct kl_parser *p, struct kl_slice target, size_
     }
     KL_TRY(rc);
     struct kl_plan_insert *insert = p->plan->query->insert;
-    insert->cells = NULL; /* every row brings its values */
+    insert->cells = NULL; /* discard the placeholder row; the values come from the copied rows */
     insert->n_rows = 0;
     kl_sql__plan_set_table(p->plan, p->plan->query->table);
     return KL_OK;
 }
 
-/* (a, b): how many there are. */
+/* Consumes a list of column names and its closing parenthesis, and sets *ret to the number of names. */
 static enum kl_rc count_names(struct kl_parser *p, size_t *ret) {
     struct kl_slice name;
     *ret = 0;

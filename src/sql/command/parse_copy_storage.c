@@ -1,11 +1,12 @@
-/* COPY t (a, b) TO STORAGE 'id' 'path' and COPY (query) TO STORAGE ..: rows into a file, for administrators. And back:
- * COPY t (a, b) FROM STORAGE .. is an INSERT from read_csv and its like.
+/* Parses COPY t (a, b) TO STORAGE 'id' 'path' and COPY (query) TO STORAGE .., which export rows to a file, and COPY t
+ * (a, b) FROM STORAGE .., which is planned as an INSERT from read_csv, read_json or read_parquet. All forms require an
+ * administrator.
  *
- * The file's name says what it is: .parquet; .csv, .tsv; .json, .jsonl, .ndjson. Texts are compressed when .gz or .zst
- * follows. The query is bound for DuckDB, which writes the file. */
+ * The file extension determines the format: .parquet; .csv or .tsv; .json, .jsonl or .ndjson. Text formats are
+ * compressed if .gz or .zst follows the extension. The exported query is bound for DuckDB, which writes the file. */
 #include "sql/command/parse.h"
 
-/* ---- what is copied ---- */
+/* ---- The source table or query ---- */
 
 static enum kl_rc bind_copied(struct kl_parser *p, struct kl_slice query) {
     struct kl_sql_ctx ctx = *p->ctx;
@@ -14,7 +15,7 @@ static enum kl_rc bind_copied(struct kl_parser *p, struct kl_slice query) {
     return kl_sql__bind_part(p, &ctx, query);
 }
 
-/* (a, b): what stands between the brackets is names. */
+/* Consumes a parenthesized list of column names, and sets *ret to the text inside the parentheses. */
 static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_parser look = *p;
     struct kl_slice name;
@@ -26,6 +27,7 @@ static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret) {
     return kl_sql__take_parens(p, ret);
 }
 
+/* Consumes the table and optional column list of COPY .. TO, and binds an equivalent SELECT into plan->query. */
 static enum kl_rc take_table(struct kl_parser *p) {
     struct kl_slice columns = KL_S("*");
     struct kl_table_name name;
@@ -34,7 +36,7 @@ static enum kl_rc take_table(struct kl_parser *p) {
     struct kl_slice table = kl_slice_trim(kl_slice(from, (size_t)(p->tok.text.ptr - from)));
     KL_TRY(p->tok.punct == '(' ? take_columns(p, &columns) : KL_OK);
     const char *text = kl_arena_printf(p->arena, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(table));
-    struct kl_parser own = *p; /* the text is a statement of its own: positions are those of the name */
+    struct kl_parser own = *p; /* the SELECT is generated text, so its errors are reported at the table name */
     own.stmt = kl_slice_str(text ? text : "");
     enum kl_rc rc = text ? bind_copied(&own, own.stmt) : kl_sql__no_room(p->err);
     if (rc != KL_OK && p->err) {
@@ -43,7 +45,7 @@ static enum kl_rc take_table(struct kl_parser *p) {
     return rc;
 }
 
-/* ---- the file ---- */
+/* ---- The file and its options ---- */
 
 static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
     int at = kl_sql__here(p);
@@ -60,6 +62,7 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
                                     "the name of the file ends in %s, which is another format", f->ending);
 }
 
+/* Consumes the value of the COMPRESSION option, which is valid only for Parquet files. */
 static enum kl_rc take_compression(struct kl_parser *p, struct kl_plan_file *f) {
     static const char *const known[] = {"zstd", "snappy", "gzip", "lz4", "uncompressed"};
     int at = kl_sql__here(p);
@@ -78,6 +81,7 @@ static enum kl_rc take_compression(struct kl_parser *p, struct kl_plan_file *f) 
     return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "COMPRESSION is zstd, snappy, gzip, lz4 or uncompressed");
 }
 
+/* Consumes the value of HEADER if `header` is true, or else of DELIMITER. Both are valid only for CSV files. */
 static enum kl_rc take_csv_option(struct kl_parser *p, struct kl_plan_file *f, bool header) {
     int at = kl_sql__here(p);
     struct kl_slice text;
@@ -95,6 +99,7 @@ static enum kl_rc take_csv_option(struct kl_parser *p, struct kl_plan_file *f, b
     return f->delimiter != 0 ? KL_OK : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "DELIMITER " KL_DATA_DELIMITER);
 }
 
+/* Consumes one file option into *f. */
 static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_file *f) {
     if (kl_sql__take(p, "format")) {
         return take_format(p, f);
@@ -120,6 +125,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_file *f) {
         KL_FMT(kl_slice_head(p->tok.text, 60)));
 }
 
+/* Consumes STORAGE 'id' 'path' and the optional list of options, up to the end of the statement. */
 static enum kl_rc take_file(struct kl_parser *p, struct kl_plan_file *f) {
     int at = kl_sql__here(p);
     if (!kl_sql__take(p, "storage")) {
@@ -145,7 +151,9 @@ static enum kl_rc take_file(struct kl_parser *p, struct kl_plan_file *f) {
 
 /* ---- FROM ---- */
 
-/* CSV has its columns in order, other files have names. Texts, and numbers of JSON, are read by the table's columns. */
+/* Appends the select list and FROM clause that read the file. CSV columns are matched by position, and those of other
+ * formats by name. CSV and JSON values are read as text, so that they are converted by the types of the table's
+ * columns. */
 static enum kl_rc put_source(struct kl_parser *p, const struct kl_table *t, struct kl_slice names,
     const struct kl_plan_file *f, struct kl_buf *out) {
     bool csv = f->format == KL_DATA_CSV;
@@ -174,7 +182,7 @@ static enum kl_rc bind_insert(struct kl_parser *p, struct kl_slice text, int pos
     const struct kl_query_input in = {.text = text.ptr, .plain = true};
     enum kl_rc rc = kl_sql__bind_query(p->ctx, &in, &plan, p->err);
     if (rc != KL_OK && p->err) {
-        p->err->position = position; /* the text is no part of the statement */
+        p->err->position = position; /* positions in the generated INSERT do not correspond to the statement */
     }
     KL_TRY(rc);
     kl_plan_unref(p->plan);
@@ -183,6 +191,7 @@ static enum kl_rc bind_insert(struct kl_parser *p, struct kl_slice text, int pos
     return KL_OK;
 }
 
+/* Parses COPY .. FROM STORAGE, and replaces p->plan with an INSERT that selects from the file. */
 static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     struct kl_slice names = KL_SLICE_NONE;
     struct kl_table_name name;
@@ -208,10 +217,11 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     return rc;
 }
 
-/* ---- the statement ---- */
+/* ---- Dispatch on the direction ---- */
 
-/* What follows the table or query: TO, or FROM STORAGE. The parser stays where it is. */
+/* The form of a COPY statement: TO, FROM STORAGE, or another one such as FROM STDIN. */
 enum way { ANOTHER, TO, FROM };
+/* Returns the form of the COPY statement by looking ahead, without consuming anything. */
 static enum way find_way(struct kl_parser look) {
     for (size_t depth = 0; look.tok.kind != KL_TOK_END && look.tok.kind != KL_TOK_BAD; kl_sql__advance(&look)) {
         depth += look.tok.punct == '(';

@@ -1,17 +1,20 @@
-/* STORAGE FLUSH and STORAGE COMPACT, of a table or of a namespace:
+/* Parses STORAGE FLUSH and STORAGE COMPACT, for one table or for a namespace:
  *
  *   [STORAGE] FLUSH TABLE ns.t       [STORAGE] FLUSH ALL [TABLES] [IN [NAMESPACE] ns]
  *
- * and the same with COMPACT. The spellings without STORAGE are older. */
+ * COMPACT has the same forms. The forms without STORAGE are the legacy syntax. */
 #include "sql/command/parse.h"
 
-/* An unqualified name is refused: which table it is should not hang on the session. */
+/* Returns true if the next name is qualified with a namespace. Unqualified names are rejected so that the target does
+ * not depend on the session. */
 static bool is_qualified(const struct kl_parser *p) {
     struct kl_parser ahead = *p;
     kl_sql__advance(&ahead);
     return ahead.tok.punct == '.';
 }
 
+/* Parses the qualified name after TABLE, and checks that it is a USER or SHARED table. `statement` is used in error
+ * messages. */
 static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
     struct kl_table_name name;
     struct kl_table *t;

@@ -1,14 +1,15 @@
-/* The text of a subscription: a SELECT, and what the subscriber wants of it.
+/* Parses the text of a subscription, which consists of a SELECT and the subscriber's options:
  *
  *     SELECT .. [OPTIONS (..)]
  *     SUBSCRIBE TO SELECT .. | SUBSCRIBE TO ns.t [WHERE ..] [OPTIONS (..)]
  *
- * OPTIONS and their numbers are one caller's: they stay out of the plan. */
+ * The options are specific to one subscriber, so they are not part of the plan. */
 #include "sql/command/parse.h"
 
 #define BARE_PREFIX "SELECT * FROM "
 
-/* The last OPTIONS ( at the outer level runs to the end. */
+/* Splits the text at the last top-level "OPTIONS (". *ret_options is the text from there to the end, and is empty if
+ * there are no options. */
 static void cut_options(struct kl_slice text, struct kl_slice *ret_sql, struct kl_slice *ret_options) {
     struct kl_lexer s;
     struct kl_tok t;
@@ -29,6 +30,7 @@ static void cut_options(struct kl_slice text, struct kl_slice *ret_sql, struct k
     *ret_options = cut ? kl_slice(cut, (size_t)(text.ptr + text.len - cut)) : KL_S("");
 }
 
+/* Consumes one `name = value` subscription option into *live. */
 static enum kl_rc one_option(struct kl_parser *p, struct kl_bound_live *live) {
     struct kl_slice name;
     int at = kl_sql__here(p);
@@ -54,7 +56,8 @@ static enum kl_rc one_option(struct kl_parser *p, struct kl_bound_live *live) {
         to == &live->batch_size ? 1 : 0, INT64_MAX, to);
 }
 
-/* p stands on a parser over the whole statement, so that positions are right. */
+/* Parses the OPTIONS clause into *live. The parser covers the whole statement, so that error positions are correct, and
+ * is moved to the start of `options`. */
 static enum kl_rc read_options(struct kl_parser *p, struct kl_slice options, struct kl_bound_live *live) {
     if (options.len == 0) {
         return KL_OK;

@@ -1,4 +1,5 @@
-/* VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most have no effect here, and a notice says why. */
+/* Parses VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most of them have no effect in KalamDB and
+ * return a notice that explains why. */
 #include "sql/command/parse.h"
 
 static enum kl_rc do_nothing(struct kl_parser *p, const char *statement, const char *why) {
@@ -8,7 +9,8 @@ static enum kl_rc do_nothing(struct kl_parser *p, const char *statement, const c
     return kl_sql__need_end(p);
 }
 
-/* [(options) | words] [table [(columns)], ..] */
+/* Checks the caller's role and consumes the arguments of VACUUM or ANALYZE: [(options) | keywords] [table [(columns)],
+ * ..]. The tables must exist. */
 static enum kl_rc take_tables(struct kl_parser *p) {
     struct kl_slice ignored;
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
@@ -61,8 +63,9 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
     return KL_E_UNSUPPORTED;
 }
 
-/* Nobody waits: a transaction that has locked a table fails if others write to it before its end. Modes that let
- * others write ask for nothing that a transaction does not have. */
+/* LOCK never blocks. Instead, a transaction that has locked a table fails if another transaction writes to the table
+ * before it ends. Lock modes that permit concurrent writes have no effect, because every transaction already has their
+ * guarantees. */
 enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
     static const char *const modes[] = {"in access share mode", "in row share mode", "in row exclusive mode",
         "in share update exclusive mode", "in share mode", "in share row exclusive mode", "in exclusive mode",

@@ -1,12 +1,12 @@
-/* Backups that are made by themselves:
+/* Parses the statements that manage scheduled backups:
  *
- *   CREATE BACKUP SCHEDULE [IF NOT EXISTS] name [FOR DATABASE [ns]] TO place EVERY '1 day' [AT '03:00'] [KEEP 7]
+ *   CREATE BACKUP SCHEDULE [IF NOT EXISTS] name [FOR DATABASE [ns]] TO location EVERY '1 day' [AT '03:00'] [KEEP 7]
  *     [WITH LOG]
  *   ALTER BACKUP SCHEDULE name PAUSE | RESUME | RUN
- *   DROP BACKUP SCHEDULE [IF EXISTS] name
- */
+ *   DROP BACKUP SCHEDULE [IF EXISTS] name */
 #include "sql/command/parse.h"
 
+/* Consumes the interval after EVERY, checks its range and stores it in s->every_us. */
 static enum kl_rc take_every(struct kl_parser *p, struct kl_backup_schedule *s) {
     struct kl_slice text;
     struct kl_interval iv;
@@ -26,6 +26,7 @@ static enum kl_rc take_every(struct kl_parser *p, struct kl_backup_schedule *s) 
                : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "EVERY must be from '1 second' to '366 days'");
 }
 
+/* Consumes EVERY and the optional AT, KEEP and WITH LOG clauses, up to the end of the statement. */
 static enum kl_rc take_when(struct kl_parser *p, struct kl_backup_schedule *s) {
     int64_t keep = 0;
     KL_TRY(kl_sql__need(p, "every"));

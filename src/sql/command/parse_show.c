@@ -1,8 +1,9 @@
-/* SHOW, DESCRIBE, KILL. The listings are SELECTs over system relations, which leave out the tables that
- * the caller may not query. */
+/* Parses SHOW, DESCRIBE and KILL. Listings are planned as SELECTs over system relations, which omit the tables that the
+ * caller may not query. */
 #include "sql/command/parse.h"
 
-/* The plan becomes that of an internal SELECT, which skips the permission check. */
+/* Checks for the end of the statement, and replaces p->plan with the plan of `sql`. The query is bound as an internal
+ * SELECT, which skips the permission check. */
 static enum kl_rc listing(struct kl_parser *p, const char *sql) {
     struct kl_query_input in = {.text = sql, .internal = true};
     struct kl_sql_ctx ctx = *p->ctx;
@@ -16,7 +17,7 @@ static enum kl_rc listing(struct kl_parser *p, const char *sql) {
     return KL_OK;
 }
 
-/* A listing of what stands in sql, which ends with a NUL then. Frees it. */
+/* Calls plan_listing with the query in the buffer `sql`, and frees the buffer. */
 static enum kl_rc listing_of(struct kl_parser *p, struct kl_buf *sql) {
     kl_buf_u8(sql, 0);
     enum kl_rc rc = sql->failed ? kl_sql__no_room(p->err) : listing(p, sql->data);
@@ -29,6 +30,7 @@ static enum kl_rc find_visible(struct kl_parser *p, const struct kl_table_name *
     return kl_sql__visible_table(p->ctx, &rel, ret, p->err);
 }
 
+/* Parses SHOW TABLES [IN namespace] and plans it as a query on system.schemas. */
 static enum kl_rc show_tables(struct kl_parser *p) {
     struct kl_slice ns;
     struct kl_buf sql = {0};
@@ -47,6 +49,7 @@ static enum kl_rc show_tables(struct kl_parser *p) {
     return listing_of(p, &sql);
 }
 
+/* Parses SHOW INDEXES [FROM table] and plans it as a query on system.indexes. */
 static enum kl_rc show_indexes(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -65,6 +68,7 @@ static enum kl_rc show_indexes(struct kl_parser *p) {
     return listing_of(p, &sql);
 }
 
+/* Parses SHOW POLICIES [ON table] and plans it as a query on system.pg_policies. */
 static enum kl_rc show_policies(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -106,7 +110,7 @@ static enum kl_rc describe_topic(struct kl_parser *p) {
     return listing_of(p, &sql);
 }
 
-/* The caller's own. */
+/* Plans SHOW EXPORTS, which lists only the caller's own exports. */
 static enum kl_rc show_export(struct kl_parser *p) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT job_id, status, created_at, message, download_url FROM system.exports "
@@ -130,7 +134,7 @@ static enum kl_rc show_stats(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* SHOW COLUMNS FROM t [FROM ns]: DESCRIBE in another dialect. */
+/* Parses SHOW COLUMNS FROM t [FROM ns], which is an alternative syntax for DESCRIBE. */
 static enum kl_rc show_columns(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -163,8 +167,8 @@ static enum kl_rc show_for_postgres(struct kl_parser *p, struct kl_table *t) {
     return listing_of(p, &sql);
 }
 
-/* One row: the name of the relation and the statement that makes it. Secondary indexes and policies have
- * statements of their own: they follow, one a line. */
+/* Parses SHOW CREATE TABLE or VIEW. The result is one row with the relation's name and the statement that creates it,
+ * followed on separate lines by the statements for its secondary indexes and policies. */
 static enum kl_rc show_create(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -173,7 +177,8 @@ static enum kl_rc show_create(struct kl_parser *p) {
     if (!view && !kl_sql__take(p, "table")) {
         return kl_sql__syntax_error(p);
     }
-    if (p->ctx->session->role < KL_ROLE_SERVICE) { /* conditions and queries name other things */
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        /* restricted because conditions and view queries reveal the names of other objects */
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges for SHOW CREATE TABLE");
     }
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW CREATE TABLE", p->err));
@@ -197,7 +202,8 @@ static enum kl_rc show_create(struct kl_parser *p) {
     return listing_of(p, &sql);
 }
 
-/* SHOW of a setting that has one value here, by PostgreSQL's names; KL_E_DECLINED: none of them. */
+/* Plans SHOW for one of the PostgreSQL settings that cannot be changed with SET in KalamDB. Returns KL_E_DECLINED for
+ * any other name. */
 static enum kl_rc show_setting(struct kl_parser *p) {
     static const struct {
         const char *words, *name, *value;
@@ -234,7 +240,8 @@ static enum kl_rc show_all(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     static const char namespaces[] = "SELECT * FROM system.namespaces ORDER BY namespace_id";
     static const struct {
-        const char *words, *sql; /* sql: the whole answer, else there is `parse` */
+        /* sql is the query that produces the result; if it is NULL, `parse` is called instead */
+        const char *words, *sql;
         enum kl_rc (*parse)(struct kl_parser *p);
     } known[] = {{"namespaces", namespaces, NULL}, {"schemas", namespaces, NULL}, {"databases", namespaces, NULL},
         {"storages", "SELECT * FROM system.storages ORDER BY storage_id", NULL}, {"tables", NULL, show_tables},
@@ -266,7 +273,8 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     return rc;
 }
 
-/* TABLE, VIEW or TOPIC may stand before the name; a table may be called that too. */
+/* The name may be preceded by TABLE, VIEW or TOPIC. If no name follows such a keyword, the keyword is itself the
+ * name. */
 enum kl_rc kl_sql__parse_describe(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -297,7 +305,8 @@ enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
     if (kind == KL_PLAN_KILL_LIVE) {
         KL_TRY(kl_sql__need(p, "live query"));
     }
-    if (kind == KL_PLAN_KILL_LIVE || kind == KL_PLAN_KILL_JOB) { /* one's own others may be ended by everybody */
+    if (kind == KL_PLAN_KILL_LIVE || kind == KL_PLAN_KILL_JOB) {
+        /* any user may kill their own queries and sessions, so those need no privilege here */
         KL_TRY(kl_auth_may(p->ctx->session->role, kind == KL_PLAN_KILL_JOB ? KL_MAY_JOBS : KL_MAY_KILL_LIVE, p->err));
     }
     kl_sql__start_plan(p, kind);
@@ -305,7 +314,7 @@ enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
         KL_TRY(kl_sql__take_text(p, &p->plan->name));
         return kl_sql__need_end(p);
     }
-    /* A bare id holds hyphens, so it is the rest of the statement. */
+    /* An unquoted ID may contain hyphens, so the rest of the statement is read as the ID. */
     const char *from = p->tok.text.ptr, *to = from;
     for (; p->tok.kind != KL_TOK_END && p->tok.punct != ';'; kl_sql__advance(p)) {
         to = p->tok.text.ptr + p->tok.text.len;

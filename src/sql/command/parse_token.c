@@ -1,5 +1,5 @@
-/* The parser's hands: taking words, punctuation, names and values from the tokens, and saying what
- * was wrong. */
+/* The parser's primitives, which consume keywords, punctuation, names and values from the token stream and report
+ * syntax errors. See parse.h. */
 #include "sql/command/parse.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -146,7 +146,7 @@ enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
     return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* The value of the parameter that is the current token. */
+/* Looks up the value of the current token, which must be a parameter. Fails if no value was supplied for it. */
 static enum kl_rc find_param(struct kl_parser *p, const struct kl_val **ret) {
     struct kl_slice name = p->tok.text;
     int64_t n;
@@ -158,7 +158,6 @@ static enum kl_rc find_param(struct kl_parser *p, const struct kl_val **ret) {
     return KL_OK;
 }
 
-/* A whole number, or its text. */
 enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min, int64_t max, int64_t *ret) {
     int at = kl_sql__here(p);
     bool negative = kl_sql__take_op(p, "-"), given = p->tok.kind == KL_TOK_PARAM;
@@ -185,11 +184,14 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min
     return KL_OK;
 }
 
+/* Consumes [[database.]namespace.]name and resolves the namespace. If `is_new` is true, an unqualified name gets the
+ * session's namespace. The name of an existing table is normalized to its spelling in the catalog. */
 static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
     ret->position = kl_sql__here(p);
     ret->ns = is_new ? p->ctx->session->ns : KL_SLICE_NONE;
     KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
-    for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) { /* the database has whatever name a client gives it */
+    for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) {
+        /* a leading database name is ignored, because clients may use any name for the database */
         ret->ns = ret->name;
         KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }

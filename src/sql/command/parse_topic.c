@@ -1,4 +1,4 @@
-/* Statements about topics:
+/* Parses the statements that manage and use topics:
  *
  *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)] [FROM QUERY (SELECT ...)]
  *   ALTER TOPIC ns.t ADD QUERY [IF NOT EXISTS] name (SELECT ...) [FOR USER 'u' | FOR CURRENT_USER]
@@ -49,7 +49,7 @@ static enum kl_rc take_topic_name(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* A topic that is there. */
+/* Consumes a qualified topic name and looks it up. Fails if the topic does not exist. */
 static enum kl_rc take_topic(struct kl_parser *p, struct kl_topic **ret) {
     int at = kl_sql__here(p);
     KL_TRY(take_topic_name(p));
@@ -76,6 +76,7 @@ static enum kl_rc take_dead_letter(struct kl_parser *p, const char **ret) {
     return KL_OK;
 }
 
+/* Consumes one `name = value` topic option into *o, and records in the plan that it was specified. */
 static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
     unsigned *given = &p->plan->topic->given;
     struct kl_slice name;
@@ -123,7 +124,8 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_topic_options *o) 
     return kl_sql__need_punct(p, ')');
 }
 
-/* The engine binds it, as it does each time that its table changes. */
+/* Consumes the parenthesized text of a standing query without parsing it. The engine binds the query, and binds it
+ * again whenever its table is altered. */
 static enum kl_rc take_standing_query(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_slice written;
     KL_TRY(kl_sql__take_parens(p, &written));
@@ -162,7 +164,8 @@ static enum kl_rc take_operation(struct kl_parser *p, enum kl_change_op *ret) {
     return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "ON is followed by INSERT, UPDATE or DELETE");
 }
 
-/* What stands behind WHERE: up to WITH or the end. */
+/* Consumes the condition after WHERE, up to a top-level WITH or the end of the statement, and validates it against the
+ * table. */
 static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table, const char **ret) {
     int at = kl_sql__here(p);
     const char *from = p->tok.text.ptr, *to = from;
@@ -182,6 +185,7 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
     return *ret ? KL_OK : kl_sql__no_room(p->err);
 }
 
+/* Consumes (payload = 'key' | 'full' | 'diff'), which follows WITH in ADD SOURCE. */
 static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
     struct kl_slice mode;
     KL_TRY(kl_sql__need_punct(p, '('));
@@ -237,6 +241,7 @@ static enum kl_rc drop_source(struct kl_parser *p) {
 
 /* ---- groups ---- */
 
+/* Consumes a position in a topic: LATEST, EARLIEST, TIMESTAMP '...' or [OFFSET] n. */
 static enum kl_rc take_place(struct kl_parser *p, struct kl_plan_topic *t) {
     int64_t n;
     if (kl_sql__take(p, "latest")) {
@@ -259,7 +264,8 @@ static enum kl_rc take_place(struct kl_parser *p, struct kl_plan_topic *t) {
     return KL_OK;
 }
 
-/* An empty name is a mistake of who asks: without a group, CONSUME would only look. */
+/* Consumes the name of a consumer group. An empty name is rejected as a client mistake, because CONSUME would then
+ * silently read without a group. */
 static enum kl_rc take_group(struct kl_parser *p) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->topic->group));
@@ -268,6 +274,7 @@ static enum kl_rc take_group(struct kl_parser *p) {
                : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a group has at least one character");
 }
 
+/* Parses ALTER TOPIC .. SET GROUP, which moves a consumer group to a position or makes it skip one message. */
 static enum kl_rc set_group(struct kl_parser *p) {
     struct kl_plan_topic *t = p->plan->topic;
     int64_t partition;
@@ -289,7 +296,8 @@ static enum kl_rc set_group(struct kl_parser *p) {
 
 /* ---- standing queries ---- */
 
-/* Without FOR USER an administrator's query is for all rows, any other the caller's own. The engine checks rights. */
+/* Consumes an optional FOR USER or FOR CURRENT_USER. By default, an administrator's query covers all users' rows and
+ * leaves *ret empty, and any other query covers the caller's own rows. The engine checks the privileges. */
 static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
     const struct kl_session *s = p->ctx->session;
     if (kl_sql__take(p, "for user")) {
@@ -300,6 +308,7 @@ static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
     return is_own ? kl_sql__plan_dup(p->plan, s->user, ret, p->err) : KL_OK;
 }
 
+/* Parses ALTER TOPIC .. ADD QUERY or DROP QUERY, starting at the topic name. */
 static enum kl_rc alter_queries(struct kl_parser *p) {
     struct kl_table_name topic;
     struct kl_plan_standing *s = KL_ARENA_NEW(p->arena, struct kl_plan_standing);
@@ -322,7 +331,7 @@ static enum kl_rc alter_queries(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* Behind ns.topic. */
+/* Returns true if a qualified topic name is next and is followed by ADD QUERY or DROP QUERY. */
 static bool is_about_queries(struct kl_parser ahead) {
     kl_sql__advance(&ahead);
     bool is_qualified = kl_sql__take_punct(&ahead, '.');
@@ -371,7 +380,7 @@ enum kl_rc kl_sql__parse_clear_topic(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* GROUP, CONSUMER and PARTITION, in any order. */
+/* Consumes one GROUP, CONSUMER or PARTITION clause. Sets *ret_any to false if none is next. */
 static enum kl_rc take_who(struct kl_parser *p, bool *ret_any) {
     struct kl_plan_topic *t = p->plan->topic;
     int64_t n;
@@ -415,7 +424,7 @@ enum kl_rc kl_sql__parse_consume(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* Up to and with OFFSET n. */
+/* Consumes the part that ACK and NACK share: the topic, the consumer clauses, and [UPTO] OFFSET n. */
 static enum kl_rc take_offset_of_group(struct kl_parser *p) {
     struct kl_plan_topic *t = p->plan->topic;
     struct kl_topic *topic;

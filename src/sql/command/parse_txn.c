@@ -1,9 +1,8 @@
-/* BEGIN, COMMIT, ROLLBACK and their spellings; SET and RESET.
+/* Parses the transaction control statements, and SET and RESET.
  *
- * Every isolation level may be asked for: transactions are serializable, which is at least as much
- * as each of them promises. SET changes one thing, statement_timeout. Other settings that clients
- * send on connecting are accepted with the one value that is true here and refused with any other.
- */
+ * Every isolation level is accepted, because transactions are serializable, which satisfies all levels. The only
+ * setting that SET can change is statement_timeout. Other settings that clients commonly send when they connect are
+ * accepted with their fixed value and rejected with any other. */
 #include "sql/command/parse.h"
 #include <stdio.h>
 
@@ -17,7 +16,8 @@ static enum kl_rc isolation(struct kl_parser *p) {
                : kl_sql__syntax_error(p);
 }
 
-/* ISOLATION LEVEL .., READ ONLY, DEFERRABLE .., commas between them as anyone likes. */
+/* Consumes transaction modes, such as ISOLATION LEVEL, READ ONLY and DEFERRABLE, up to the end of the statement. Commas
+ * between them are optional. */
 static enum kl_rc modes(struct kl_parser *p) {
     bool any = false;
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
@@ -50,7 +50,7 @@ enum kl_rc kl_sql__parse_start(struct kl_parser *p) {
     return modes(p);
 }
 
-/* [SAVEPOINT] name */
+/* Parses [SAVEPOINT] name, and starts a plan of this kind. */
 static enum kl_rc savepoint(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     if (kind != KL_PLAN_SAVEPOINT) {
@@ -60,6 +60,7 @@ static enum kl_rc savepoint(struct kl_parser *p, enum kl_plan_kind kind) {
     return kl_sql__need_end(p);
 }
 
+/* Parses the rest of COMMIT or ROLLBACK, including ROLLBACK TO. `verb` names the statement in error messages. */
 static enum kl_rc finish(struct kl_parser *p, enum kl_plan_kind kind, const char *verb) {
     char what[40];
     kl_sql__start_plan(p, kind);
@@ -88,8 +89,8 @@ enum kl_rc kl_sql__parse_release(struct kl_parser *p) { return savepoint(p, KL_P
 /* ---- SET ---- */
 #define MAX_TIMEOUT_MS 2147483647
 
-/* Settings that have one value here; setting another one is refused. Values compare without regard to case, '-' and
- * '_'. */
+/* Settings with a fixed value, and the accepted spellings of that value. The comparison ignores case, hyphens and
+ * underscores. */
 static const struct {
     const char *name;
     const char *values[6];
@@ -119,6 +120,8 @@ static bool same_value(struct kl_slice a, const char *b) {
     return b[n] == '\0';
 }
 
+/* Accepts SET if `name` is a fixed setting and `value` is one of its accepted values. Otherwise fails with
+ * KL_E_UNSUPPORTED. */
 static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl_slice value, int at) {
     size_t known = KL_LEN(fixed);
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
@@ -146,7 +149,8 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
         fixed[known].values[0], KL_FMT(kl_slice_head(value, 60)));
 }
 
-/* 1500, '5s', '2 min': milliseconds. */
+/* Converts a timeout such as 1500, '5s' or '2 min' to milliseconds, the default unit. Returns false if it is invalid or
+ * too large. */
 static bool timeout_ms(struct kl_slice text, int64_t *ret) {
     static const struct {
         const char *unit;
@@ -166,7 +170,7 @@ static bool timeout_ms(struct kl_slice text, int64_t *ret) {
     for (size_t i = 0; i < KL_LEN(units); i++) {
         if (kl_slice_eq_str(unit, units[i].unit)) {
             int64_t us;
-            /* part of a millisecond counts as a whole one: 0 would mean no limit */
+            /* Round up, because 0 would mean no limit. */
             bool fits = !__builtin_mul_overflow(n, units[i].us, &us);
             *ret = fits ? us / 1000 + (us % 1000 > 0) : 0;
             return fits && *ret <= MAX_TIMEOUT_MS;
@@ -188,7 +192,7 @@ static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at
     return text ? KL_OK : kl_sql__no_room(p->err);
 }
 
-/* One value: a word, a string, a number; several with commas become one text. */
+/* Consumes the value of a setting: a word, a string or a number. A comma-separated list is joined into one string. */
 static enum kl_rc set_value(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_buf all;
     enum kl_rc rc = KL_OK;
@@ -213,7 +217,8 @@ static enum kl_rc set_value(struct kl_parser *p, struct kl_slice *ret) {
     return rc;
 }
 
-/* SET TRANSACTION .., SET SESSION CHARACTERISTICS AS TRANSACTION ..: modes of what is not open. */
+/* Parses SET TRANSACTION or SET SESSION CHARACTERISTICS AS TRANSACTION. The isolation level and DEFERRABLE are accepted
+ * but have no effect. READ ONLY and READ WRITE are rejected. */
 static enum kl_rc set_transaction(struct kl_parser *p) {
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
         if (kl_sql__at_word(p, "read")) {
@@ -231,7 +236,8 @@ static enum kl_rc set_transaction(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* The name of a setting; TIME ZONE and NAMES have a grammar of their own: no = or TO follows. */
+/* Consumes the name of a setting into plan->name. Sets *ret_special for TIME ZONE and NAMES, whose value follows
+ * without "=" or TO. */
 static enum kl_rc set_name(struct kl_parser *p, bool *ret_special) {
     *ret_special = true;
     if (kl_sql__take(p, "time zone")) {
@@ -254,7 +260,8 @@ static enum kl_rc set_name(struct kl_parser *p, bool *ret_special) {
     return KL_OK;
 }
 
-/* SET x = DEFAULT, RESET x: an empty text. */
+/* Plans SET x = DEFAULT or RESET x. plan->text becomes empty for statement_timeout, and the fixed value for other known
+ * settings. */
 static enum kl_rc set_default(struct kl_parser *p, int at) {
     p->plan->text = KL_S("");
     if (kl_slice_eq_str(p->plan->name, "statement_timeout")) {
@@ -281,7 +288,7 @@ enum kl_rc kl_sql__parse_set(struct kl_parser *p) {
         kl_sql__take(p, "session");
     }
     KL_TRY(set_name(p, &special));
-    if (kl_slice_eq_str(p->plan->name, "role")) { /* no = follows */
+    if (kl_slice_eq_str(p->plan->name, "role")) { /* SET ROLE has no "=", so it is rejected before that is expected */
         return set_fixed(p, p->plan->name, KL_S(""), at);
     }
     if (!special && !kl_sql__take_op(p, "=") && !kl_sql__take(p, "to")) {
@@ -308,7 +315,8 @@ enum kl_rc kl_sql__parse_reset(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_SET);
     int at = kl_sql__here(p);
     if (kl_sql__take(p, "all")) {
-        p->plan->name = KL_S("statement_timeout"); /* there is nothing else to reset */
+        /* statement_timeout is the only setting that can have been changed */
+        p->plan->name = KL_S("statement_timeout");
     } else {
         KL_TRY(set_name(p, &special));
     }

@@ -1,10 +1,11 @@
-/* Statements about changes that the history keeps:
+/* Parses the statements that inspect or undo changes recorded in the history:
  *
  *   UNDO change_id
  *   UNDO ALL BY TOKEN 'name or id' [SINCE '10 minutes ago' | SINCE TIMESTAMP '...']
  *   SHOW CHANGE change_id
  *
- * Everybody may send them. Rights are asked table by table, when the history has said which are concerned. */
+ * Any user may issue them. Privileges are checked for each table later, once the history shows which tables are
+ * affected. */
 #include "sql/command/parse_undo.h"
 
 #include "sql/command/moment.h"
@@ -30,7 +31,7 @@ enum kl_rc kl_sql__parse_undo(struct kl_parser *p) {
     KL_TRY(kl_sql__need(p, "by token"));
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &u->token));
-    if (u->token.len == 0) { /* changes that were made in person have this one */
+    if (u->token.len == 0) { /* an empty name would match the changes that the user made without a token */
         return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "The name of a token cannot be empty");
     }
     KL_TRY(kl_sql__take(p, "since") ? kl_sql__take_moment(p, &u->since_us) : KL_OK);

@@ -1,15 +1,16 @@
-/* A statement that does several things, as statements that do one each. Each is bound when those before it have run.
+/* Splits a statement with several operations or names into statements with one each. Each resulting statement is bound
+ * after the preceding ones have run.
  *
  *     DROP TABLE a, b CASCADE                      DROP TABLE a CASCADE; DROP TABLE b CASCADE
  *     ALTER TABLE t DROP a, ADD b INT UNIQUE       ALTER TABLE t DROP a; ALTER TABLE t ADD b INT;
  *                                                  ALTER TABLE t ADD UNIQUE (b)
  *
- * Only tokens are looked at here, and nothing is judged. */
+ * Splitting works on tokens alone and does not validate the statement. */
 #include "sql/command/parse.h"
 
 struct pieces {
     struct kl_parser p;
-    struct kl_slice head; /* that each begins with */
+    struct kl_slice head; /* prefix of every resulting statement, such as "ALTER TABLE t " */
     struct kl_slice *all;
     size_t n;
 };
@@ -26,7 +27,7 @@ static bool at_end(const struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END || p->tok.kind == KL_TOK_BAD || p->tok.punct == ';' || p->tok.punct == ',';
 }
 
-/* One token, or brackets with all that is in them. */
+/* Skips one token, or a pair of brackets together with their contents. */
 static void skip(struct kl_parser *p) {
     size_t depth = 0;
     do {
@@ -47,7 +48,8 @@ static bool looks_at(const struct kl_parser *p, const char *words) {
     return kl_sql__take(&look, words);
 }
 
-/* The head, and these parts. A comment may end a part, so each ends its line. */
+/* Appends a statement that consists of x->head and the parts. The parts are separated by newlines, because one may end
+ * in a line comment. */
 static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) {
     struct kl_buf text = {0};
     if (x->n == KL_SQL_PIECES_MAX) {
@@ -85,7 +87,8 @@ static enum kl_rc split_names(struct pieces *x) {
 
 /* ---- ALTER TABLE ---- */
 
-/* A clause of a column that is a constraint of its table. */
+/* Returns true if the next clause is UNIQUE, CHECK, REFERENCES or PRIMARY KEY, which become constraints of the
+ * table. */
 static bool at_constraint(const struct kl_parser *p) {
     return looks_at(p, "unique") || looks_at(p, "check") || looks_at(p, "references") || looks_at(p, "primary key");
 }
@@ -104,7 +107,8 @@ static void skip_clause(struct kl_parser *p) {
     }
 }
 
-/* At a constraint of the column. label: CONSTRAINT name, or empty. */
+/* Consumes an inline constraint of `column`, and appends an ADD statement for the equivalent table constraint. `label`
+ * is the text "CONSTRAINT name", or empty. */
 static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct kl_slice column) {
     struct kl_parser *p = &x->p;
     bool key = looks_at(p, "primary key"), unique = looks_at(p, "unique"), check = looks_at(p, "check");
@@ -118,7 +122,8 @@ static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct
                          : ADD(x, KL_S("ADD"), label, KL_S("FOREIGN KEY ("), column, KL_S(")"), clause);
 }
 
-/* At the name of a new column. The column comes first, with the clauses that are no constraints of the table. */
+/* Splits the definition of a new column in two passes. The first appends ADD COLUMN with the clauses that belong to the
+ * column itself, and the second appends one statement for each table constraint. */
 static enum kl_rc split_column(struct pieces *x) {
     struct kl_parser *p = &x->p;
     struct kl_slice column = p->tok.text, own[16] = {KL_S("ADD COLUMN")};
@@ -172,7 +177,7 @@ static enum kl_rc split_operations(struct pieces *x) {
     return KL_OK;
 }
 
-/* ---- any ---- */
+/* ---- Entry point ---- */
 
 enum kl_rc kl_sql_pieces(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err) {

@@ -1,5 +1,5 @@
-/* SHOW CREATE TABLE: a table or view as the statements that make it anew. Names are quoted where
- * they must be; what is the default is left out. */
+/* Prints a table or view for SHOW CREATE TABLE, as the statements that recreate it. Names are quoted only where
+ * necessary, and default settings are omitted. */
 #include "sql/command/parse.h"
 
 static void put_name(struct kl_buf *out, const char *name) { kl_name_print(name, out); }
@@ -19,6 +19,7 @@ static void put_identity(struct kl_buf *out, const struct kl_sequence *s) {
     }
 }
 
+/* Prints a column definition: the name, the type, an inline PRIMARY KEY or NOT NULL, and the default or identity. */
 static void put_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     kl_buf_puts(out, "\n  ");
     put_name(out, c->name);
@@ -52,6 +53,7 @@ static void put_index_columns(struct kl_buf *out, const struct kl_table *t, cons
     kl_buf_putc(out, ')');
 }
 
+/* Prints the table constraints: a composite or named primary key, UNIQUE constraints and CHECK constraints. */
 static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
     if (t->n_pk > 1 || t->has_pk_name) {
         kl_buf_puts(out, ",\n  ");
@@ -79,6 +81,7 @@ static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Closes the column list and prints the WITH (...) clause with the table's options. */
 static void put_options(struct kl_buf *out, const struct kl_table *t) {
     static const char *const types[] = {
         [KL_TABLE_USER] = "USER", [KL_TABLE_SHARED] = "SHARED", [KL_TABLE_STREAM] = "STREAM"};
@@ -124,6 +127,7 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_puts(out, o->use_user_storage ? ", USE_USER_STORAGE = TRUE)" : ")");
 }
 
+/* Prints a COMMENT ON statement for the relation and for each of its columns that has a comment. */
 static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     if (t->comment) {
         kl_buf_puts(out, t->type == KL_TABLE_VIEW ? ";\nCOMMENT ON VIEW " : ";\nCOMMENT ON TABLE ");
@@ -143,6 +147,7 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Prints a CREATE INDEX statement for each index that does not belong to a constraint. */
 static void put_indexes(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
@@ -173,7 +178,7 @@ static void put_action(struct kl_buf *out, const char *on, enum kl_key_action a)
     }
 }
 
-/* As statements of their own: tables may reference each other. */
+/* Prints foreign keys as separate ALTER TABLE statements, because tables may reference each other. */
 static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         const struct kl_foreign_key *key = &t->foreign_keys[i];
@@ -198,6 +203,7 @@ static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const
     }
 }
 
+/* Prints the CREATE POLICY statement for one policy. */
 static void put_policy(struct kl_buf *out, const struct kl_table *t, const struct kl_policy *p) {
     kl_buf_puts(out, ";\nCREATE POLICY ");
     put_name(out, p->name);
@@ -216,7 +222,8 @@ static void put_policy(struct kl_buf *out, const struct kl_table *t, const struc
     }
 }
 
-/* Restrictive policies come first: no statement opens more than all of them do together. */
+/* Prints the row-level security settings and the policies. Restrictive policies come first, so that running only some
+ * of the statements never grants more access than running all of them. */
 static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
     if (t->options.row_security != KL_ROW_SECURITY_UNSAID) {
         kl_buf_puts(out, ";\nALTER TABLE ");
@@ -231,7 +238,8 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
             }
         }
     }
-    if (t->options.force_row_security) { /* last, because a service account cannot create policies afterwards */
+    if (t->options.force_row_security) {
+        /* FORCE is printed last, because a service account cannot create policies once it is set */
         kl_buf_puts(out, ";\nALTER TABLE ");
         put_table(out, t);
         kl_buf_puts(out, " FORCE ROW LEVEL SECURITY");

@@ -1,12 +1,13 @@
-/* SHOW CREATE TABLE .. FOR POSTGRESQL: a table or view as statements for PostgreSQL 15, in the four parts that
- * `kalam dump --postgres` puts around the rows. What has no counterpart is said in a comment.
+/* Prints a table or view for SHOW CREATE TABLE .. FOR POSTGRESQL, as statements for PostgreSQL 15. The output has four
+ * parts, which `kalam dump --postgres` places before and after the rows. Features that PostgreSQL lacks are noted in
+ * SQL comments.
  *
- * A USER table becomes one table for all: its last column, _user, names each row's owner and begins every key and
- * index. The namespace `default` is the schema `public`. */
+ * A USER table becomes a single table for all users. An additional last column, _user, holds the owner of each row and
+ * is the first column of every key and index. The namespace `default` becomes the schema `public`. */
 #include "sql/command/parse.h"
 #include "types/pg_type.h"
 
-#define OWNER "_user" /* no column of ours begins with an underscore */
+#define OWNER "_user" /* cannot collide, because user-defined column names never start with an underscore */
 
 static bool has_owners(const struct kl_table *t) { return t->type != KL_TABLE_VIEW && !kl_table_is_shared(t); }
 
@@ -39,7 +40,8 @@ static void put_columns(struct kl_buf *out, const struct kl_table *t, const uint
     kl_buf_putc(out, ')');
 }
 
-/* SQL as it was written, but for two spellings that PostgreSQL lacks. The line end closes a comment. */
+/* Copies SQL text, replacing the qualifier `default.` with `public.` and calls of current_user() or current_user_id()
+ * with current_user. Appends a newline if the text may end in a line comment. */
 static void put_sql(struct kl_buf *out, struct kl_slice sql) {
     struct kl_parser p;
     const char *copied = sql.ptr;
@@ -74,6 +76,7 @@ static void put_condition(struct kl_buf *out, const char *before, const char *sq
 
 /* ---- columns ---- */
 
+/* Prints the PostgreSQL type that corresponds to the column's type. */
 static void put_type(struct kl_buf *out, const struct kl_column *c) {
     const struct kl_declared *d = &c->declared;
     if (d->enum_type) {
@@ -119,6 +122,8 @@ static void put_literal(struct kl_buf *out, const struct kl_val *v) {
     kl_buf_deinit(&text);
 }
 
+/* Prints the column's identity or DEFAULT clause. Defaults that are arbitrary expressions are printed by
+ * put_expressions instead. */
 static void put_default(struct kl_buf *out, const struct kl_column *c) {
     enum kl_default_kind kind = c->def.kind;
     if (counts(c)) {
@@ -169,7 +174,8 @@ static void put_definition(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_puts(out, has_owners(t) ? ",\n  " OWNER " text NOT NULL DEFAULT current_user\n);\n" : "\n);\n");
 }
 
-/* One counter for all users, which goes on behind the highest id. */
+/* Prints a setval() call that makes the column's sequence, which all users now share, continue after the highest
+ * existing ID. */
 static void put_counter(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     struct kl_buf name = {0};
     put_table(&name, "", t);
@@ -188,6 +194,8 @@ static void put_counter(struct kl_buf *out, const struct kl_table *t, const stru
     kl_buf_deinit(&name);
 }
 
+/* Prints the statement that creates an index or UNIQUE constraint. A text index becomes a GIN index, and a vector index
+ * only an SQL comment. */
 static void put_index(struct kl_buf *out, const struct kl_table *t, const struct kl_index *x) {
     if (x->method == KL_INDEX_HNSW) {
         kl_buf_printf(out, "-- Vector index %s (%s) needs pgvector.\n", x->name, x->options);
@@ -210,6 +218,7 @@ static void put_index(struct kl_buf *out, const struct kl_table *t, const struct
     kl_buf_puts(out, ";\n");
 }
 
+/* Prints a COMMENT ON statement for the relation and for each of its columns that has a comment. */
 static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i <= t->n_cols; i++) {
         const char *comment = i == 0 ? t->comment : t->cols[i - 1].comment;
@@ -231,6 +240,8 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Prints the statements to run after the rows are loaded: the primary key, indexes other than text indexes, sequence
+ * positions, row-level security and comments. */
 static void put_keys(struct kl_buf *out, const struct kl_table *t) {
     if (t->n_pk > 0) {
         put_constraint(out, t, t->pk_name, "PRIMARY KEY");
@@ -266,7 +277,9 @@ static void put_keys(struct kl_buf *out, const struct kl_table *t) {
 
 static bool sets_columns(enum kl_key_action a) { return a == KL_KEY_SET_NULL || a == KL_KEY_SET_DEFAULT; }
 
-/* The owner is part of the key and must stay, which PostgreSQL can be told for ON DELETE alone. */
+/* Prints a foreign key. The owner column is part of the key and must not be changed by SET NULL or SET DEFAULT.
+ * PostgreSQL can restrict those actions to certain columns only for ON DELETE, so such an ON UPDATE action is printed
+ * as an SQL comment. */
 static void put_foreign_key(struct kl_buf *out, const struct kl_reference *r) {
     const struct kl_key_rules *rules = &r->key->rules;
     bool owned = has_owners(r->child), keeps_update = !owned || !sets_columns(rules->on_update);
@@ -285,7 +298,7 @@ static void put_foreign_key(struct kl_buf *out, const struct kl_reference *r) {
         rules->initially_deferred ? " INITIALLY DEFERRED" : "", rules->not_valid ? " NOT VALID" : "");
 }
 
-/* ---- what holds expressions ---- */
+/* ---- Definitions that contain expressions ---- */
 
 static void put_policy(struct kl_buf *out, const struct kl_table *t, const struct kl_policy *p) {
     kl_buf_puts(out, "CREATE POLICY ");
@@ -302,8 +315,9 @@ static void put_policy(struct kl_buf *out, const struct kl_table *t, const struc
     kl_buf_puts(out, ";\n");
 }
 
-/* A * of a select list. It has more columns there, so the view's names would not stand in their places; where a
- * statement gave names, the stars were written out. */
+/* Returns true if a select list in the query contains *. In PostgreSQL the * expands to more columns, so an explicit
+ * list of the view's column names would be misaligned. If the view was created with such a list, its stars have already
+ * been expanded. */
 static bool has_star(const char *sql) {
     struct kl_parser p;
     kl_sql__parser_init(&p, NULL, kl_slice_str(sql), NULL);
@@ -330,6 +344,8 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     put_comments(out, t);
 }
 
+/* Prints the parts of a table that contain expressions: expression defaults, CHECK constraints, text indexes and
+ * policies. */
 static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_cols; i++) {
         if (t->cols[i].def.kind == KL_DEFAULT_EXPR) {

@@ -1,18 +1,19 @@
-/* The stars in the text of a view whose columns are given names: written out, so that a name stays
- * with its column when a table gets others. Only those of its own select lists, where columns are
- * counted; the text stays as it is otherwise, and as a whole where a star's columns are not known. */
+/* Expands * in the query text of a view that has an explicit column list, so that each name stays attached to its
+ * column when a table gains columns. Only the top-level select lists are expanded, because only their columns are
+ * matched by position. The rest of the text is preserved. If the columns of any * are unknown, the whole text is left
+ * unchanged. */
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
 struct writer {
     struct kl_binder b;
     struct kl_slice text;
-    size_t done; /* of the text */
+    size_t done; /* number of bytes of `text` that have been processed */
     struct kl_buf out;
     bool any;
 };
 
-/* Past the * that ends what starts at `from`. */
+/* Returns the offset just past the * of the column reference that starts at `from`. */
 static size_t end_of_star(struct kl_slice text, size_t from) {
     struct kl_lexer s;
     struct kl_tok t;
@@ -42,6 +43,8 @@ static void put_column(struct kl_buf *out, const struct kl_star_column *c) {
     put_name(out, c->name);
 }
 
+/* Copies the query text to w->out while expanding each * in the select list of s, or in both branches of a set
+ * operation. Fails with KL_E_UNSUPPORTED if a * cannot be expanded. */
 static enum kl_rc write_select(
     struct writer *w, const struct kl_withs *outer, const PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_withs withs = {.outer = outer,
@@ -76,6 +79,8 @@ static enum kl_rc write_select(
     return KL_OK;
 }
 
+/* Replaces *text with a copy in `arena` whose stars are expanded. Leaves *text unchanged if it has no stars or if one
+ * cannot be expanded. */
 static enum kl_rc write_text(
     struct writer *w, struct kl_arena *arena, const PgQuery__Node *n, struct kl_slice *text, struct kl_err *err) {
     size_t steps = 10000;
@@ -97,7 +102,7 @@ static enum kl_rc write_text(
     return KL_OK;
 }
 
-/* Columns that USING merges come in another order than DuckDB's star has them. */
+/* Rebinds plan->query from the expanded text, because DuckDB's * orders the columns that USING merges differently. */
 static enum kl_rc bind_again(struct kl_parser *p, struct kl_slice text) {
     struct kl_query_input in = {.text = text.ptr, .plain = true, .declared = true};
     struct kl_plan *query;
