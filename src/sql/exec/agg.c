@@ -1,12 +1,13 @@
-/* Aggregates, with PostgreSQL's result types and rules for NULL. NULLs are passed over, except by those that make
- * arrays and JSON. Counts of nothing are 0, all other results NULL.
+/* Aggregate functions, with PostgreSQL's result types and NULL rules. NULL inputs are skipped, except by the aggregates
+ * that build arrays and JSON. For empty input, counts are 0 and all other results are NULL.
  *
- *   sum        smallint, integer -> bigint; bigint -> decimal; else the same type
- *   avg        integers, decimal -> decimal (the scale of a division); float, double -> double; interval -> interval
+ *   sum        smallint, integer -> bigint; bigint -> decimal; otherwise the same type
+ *   avg        integers, decimal -> decimal (with a quotient's scale); float, double -> double; interval -> interval
  *   min, max   numbers, text, dates and times, intervals -> the same type
  *
- * string_agg, array_agg, json_agg and json_object_agg make each value a piece of text at once: a separator and what
- * follows it. Pieces are joined as they come; with ORDER BY they are kept with their keys, and joined at the end. */
+ * string_agg, array_agg, json_agg and json_object_agg immediately format each value as a *piece*: a separator followed
+ * by the value's text. Pieces are concatenated as they arrive. With ORDER BY, they are stored with their sort keys and
+ * concatenated at the end. */
 #include "sql/exec/agg.h"
 #include "base/json.h"
 #include "sql/exec/rows.h"
@@ -20,6 +21,7 @@ static enum kl_rc no_aggregate(const char *name, struct kl_type arg, struct kl_e
     return kl_fail(err, KL_E_TYPE, "function %s(%s) does not exist", name, kl_type_ops(arg.id)->name);
 }
 
+/* Determines the result type of sum(). Returns KL_E_TYPE if the argument type cannot be summed. */
 static enum kl_rc sum_type(struct kl_type arg, struct kl_type *ret, struct kl_err *err) {
     switch (arg.id) {
     case KL_T_SMALLINT:
@@ -42,6 +44,7 @@ static enum kl_rc sum_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     }
 }
 
+/* Determines the result type of avg(). Returns KL_E_TYPE if the argument type cannot be averaged. */
 static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_err *err) {
     switch (arg.id) {
     case KL_T_SMALLINT:
@@ -63,7 +66,7 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     }
 }
 
-/* Of BOOLEAN, UUID and BYTES PostgreSQL has none either. */
+/* Determines the result type of min() and max(). As in PostgreSQL, they are not defined for BOOLEAN, UUID and BYTES. */
 static enum kl_rc extreme_type(const char *name, struct kl_type arg, struct kl_type *ret, struct kl_err *err) {
     bool ordered = arg.id == KL_T_NULL || arg.id == KL_T_INTERVAL || kl_type_ops(arg.id)->is_key;
     if (!ordered || arg.id == KL_T_BOOLEAN || arg.id == KL_T_UUID || arg.id == KL_T_BYTES) {
@@ -137,7 +140,7 @@ enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err) {
     return KL_E_TOO_LARGE;
 }
 
-/* Room for `more` bytes behind those that it has. */
+/* Ensures that the buffer has space for `more` additional bytes. Returns false if the arena is full. */
 static bool reserve(struct kl_agg_room *room, struct kl_arena *arena, size_t more) {
     if (room->bytes != NULL && more <= room->cap - room->len) {
         return true;
@@ -184,16 +187,16 @@ struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, co
     return copy;
 }
 
-/* ---- results that grow ---- */
+/* ---- aggregates that concatenate their input ---- */
 
 struct piece {
-    size_t number; /* in the order of arrival */
+    size_t number; /* arrival sequence number, which breaks ties in the sort */
     size_t separator_len;
     struct kl_slice text;
     struct kl_val keys[];
 };
 
-/* Elements of an array are written as duck/nested.c does it. */
+/* Appends an array element, in the same format as duck/nested.c. */
 static void put_element(struct kl_buf *out, const struct kl_val *v) {
     if (!v->null && kl_type_is_point(v->type)) {
         kl_buf_putc(out, '"');
@@ -204,6 +207,7 @@ static void put_element(struct kl_buf *out, const struct kl_val *v) {
     }
 }
 
+/* Formats v as a piece in a->piece, and stores the length of its leading separator in *ret_separator_len. */
 static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
     size_t *ret_separator_len, struct kl_err *err) {
     struct kl_val second = kl_val_text(KL_S(","));
@@ -228,7 +232,8 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     return kl_eval_charge(a->ev, a->piece.len, err);
 }
 
-/* The first piece has the opening bracket in place of its separator. */
+/* Appends a piece to the result. The first piece omits its separator and, for arrays and JSON, gets the opening bracket
+ * instead. Returns false if the arena is full. */
 static bool join(
     struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_room *to) {
     struct kl_slice text = first ? kl_slice_from(p->text, p->separator_len) : p->text;
@@ -238,6 +243,8 @@ static bool join(
            append(to, &a->arena, text.ptr, text.len);
 }
 
+/* Adds a value to a concatenating aggregate. With ORDER BY, the piece is stored with its sort keys; otherwise it is
+ * appended to the result immediately. */
 static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
     const struct kl_val *v, struct kl_err *err) {
     struct piece now = {.number = s->count};
@@ -265,6 +272,8 @@ static int compare_pieces(const void *left, const void *right, void *ctx) {
     return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
 }
 
+/* Produces the result of a concatenating aggregate: sorts and joins the stored pieces if it has ORDER BY, and adds the
+ * closing bracket. Returns false if the arena is full. */
 static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret) {
     struct kl_agg_room text = s->room;
     bool ok = true;
@@ -288,6 +297,7 @@ static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struc
 
 /* ---- accumulating ---- */
 
+/* Updates a running minimum (if `least` is set) or maximum with v, copying any bytes that v borrows. */
 static enum kl_rc add_extreme(
     struct kl_aggregator *a, bool least, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
     if (s->count > 1) {
@@ -303,13 +313,14 @@ static enum kl_rc add_extreme(
     return KL_OK;
 }
 
+/* Adds a number or interval to the running sum of sum() or avg(). */
 static enum kl_rc add_number(
     const struct kl_agg *agg, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
     if (kl_type_is_integer(v->type)) {
-        s->value = kl_val_decimal(kl_val_dec(&s->value) + v->i, 0); /* 2^64 values of 2^63 fit */
+        s->value = kl_val_decimal(kl_val_dec(&s->value) + v->i, 0); /* 128 bits hold the sum of 2^64 64-bit values */
         return KL_OK;
     }
-    if (kl_type_is_float(v->type)) { /* sum(float) adds up in its own precision */
+    if (kl_type_is_float(v->type)) { /* A sum of FLOAT values is accumulated in single precision. */
         return kl_expr__float_op(agg->type.id, KL_OP_ADD, s->value.d, v->d, &s->value, err);
     }
     if (s->count == 1) {
@@ -385,6 +396,7 @@ static int compare_values(const void *left, const void *right, void *order) {
     return kl_order_compare(order, 1, left, right);
 }
 
+/* Sorts the collected values and computes percentile_disc(), or percentile_cont() by linear interpolation. */
 static enum kl_rc finish_percentile(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
     struct kl_val *values = (struct kl_val *)s->room.bytes, fraction;

@@ -1,4 +1,4 @@
-/* Aggregates while they run: agg.c. */
+/* Running state of aggregate functions. Implemented in agg.c and agg_batch.c. */
 #ifndef KL_SQL_EXEC_AGG_H
 #define KL_SQL_EXEC_AGG_H
 
@@ -6,48 +6,57 @@
 #include "sql/exec/key_table.h"
 #include "sql/expr/node.h"
 
-/* Bytes in an arena that are written again and again, or added to. */
+/* A growable byte buffer in an arena. It can be appended to, or overwritten without allocating again. */
 struct kl_agg_room {
     char *bytes;
     size_t len, cap;
 };
 
-/* One aggregate of one group. It begins as zeros. */
+/* The state of one aggregate for one group. A zeroed struct is the initial state. */
 struct kl_agg_state {
-    uint64_t count;          /* of rows, or of values that were not passed over */
-    struct kl_val value;     /* so far. A sum of integers is a decimal */
-    struct kl_agg_room room; /* what `value` borrows; the text that grows; with ORDER BY, pointers to its pieces */
+    uint64_t count;      /* number of rows for COUNT(*); otherwise the number of values that were aggregated */
+    struct kl_val value; /* running result; a sum of integers is held as a decimal */
+    /* Holds the bytes that `value` borrows, the text being concatenated, or (with ORDER BY) pointers to the pieces of
+     * that text. */
+    struct kl_agg_room room;
 };
 
-/* The aggregates of a query, and the memory of all their states. It does not move. */
+/* The aggregates of a query, and the memory for the states of all groups. The struct must not be moved after
+ * kl_agg__init. */
 struct kl_aggregator {
     const struct kl_agg *aggs;
     size_t n;
     struct kl_eval *ev;
-    struct kl_arena arena;    /* also for whatever else the owner keeps */
-    struct kl_buf piece;      /* of a text that grows */
-    struct kl_key_table seen; /* for DISTINCT: a state and a value that it has had */
+    struct kl_arena arena;    /* holds the states; the owner may also allocate from it */
+    struct kl_buf piece;      /* scratch buffer for the next piece of a concatenated result */
+    struct kl_key_table seen; /* for DISTINCT: the (state, value) pairs that were already aggregated */
 };
+/* Initializes an aggregator for n aggregates, with an arena of at most max_bytes. Borrows aggs and ev. */
 void kl_agg__init(struct kl_aggregator *a, const struct kl_agg *aggs, size_t n, struct kl_eval *ev, size_t max_bytes);
+/* Frees the aggregator's memory, including all states and results in its arena. */
 void kl_agg__deinit(struct kl_aggregator *a);
-void kl_agg__reset(struct kl_aggregator *a); /* forgets all that is in the arena */
-/* Adds ev->row to a group, which has a->n states. */
+void kl_agg__reset(struct kl_aggregator *a); /* Discards everything that was allocated from the aggregator's arena. */
+/* Adds the row in ev->row to every aggregate of a group. `states` has a->n elements. */
 enum kl_rc kl_agg__add(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err);
+/* Adds the row in ev->row to a single aggregate, applying its FILTER and DISTINCT clauses. */
 enum kl_rc kl_agg__add_one(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *state, struct kl_err *err);
-/* agg_batch.c: all rows of a batch, if the aggregates take that. row: ev->row, which is written to. */
+/* Returns true if all aggregates can be computed with kl_agg__add_batch. */
 bool kl_agg__takes_batches(const struct kl_aggregator *a);
+/* Adds all rows of a batch to the states. `row` must be ev->row, and is overwritten. */
 enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_row_batch *b,
     struct kl_val *row, struct kl_err *err);
-/* One value an aggregate, borrowed from the arena. More rows may be added to those whose result does not grow. */
+/* Stores the result of each aggregate in ret[0..a->n). The results borrow from the arena. More rows may be added
+ * afterwards, except to aggregates that concatenate their input. */
 enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err);
 
-/* The error for an arena that is full: KL_E_COSTLY if another executor can take over, else KL_E_TOO_LARGE. */
+/* Returns the error for a full arena: KL_E_COSTLY if another executor can take over the query, otherwise
+ * KL_E_TOO_LARGE. */
 enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err);
-/* Copies n values into the room, with what they borrow, in place of what it held. NULL: the arena is full. */
+/* Replaces the contents of the buffer with a deep copy of n values. Returns the copy, or NULL if the arena is full. */
 struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, const struct kl_val *vals, size_t n);
 
-/* Its result is the number of rows: COUNT(*), or of a column or constant that is never NULL. */
+/* Returns true if the aggregate simply counts rows: COUNT(*), or COUNT of a column or constant that is never NULL. */
 static inline bool kl_agg_counts_rows(const struct kl_agg *a) {
     bool of_all = a->kind == KL_AGG_COUNT && (a->arg->kind == KL_EXPR_KIND_SLOT || kl_expr__is_const(a->arg)) &&
                   !kl_expr_nullable(a->arg);

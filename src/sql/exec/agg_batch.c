@@ -1,5 +1,5 @@
-/* Aggregates of plain columns over a batch of rows at once. Results and errors are those of agg.c, which still does
- * whatever has no loop here. */
+/* Computes aggregates of plain columns over a whole batch of rows. Results and errors are identical to those of agg.c,
+ * which also handles the cases that have no specialized loop here. */
 #include "sql/exec/agg.h"
 #include "types/row_batch.h"
 
@@ -17,11 +17,12 @@ bool kl_agg__takes_batches(const struct kl_aggregator *a) {
 
 struct values {
     const struct kl_column_vector *of;
-    const uint16_t *rows; /* that are not NULL */
+    const uint16_t *rows; /* positions of the non-NULL rows */
     size_t n;
 };
 
-/* False: it may overflow, and rows have to be added one by one. */
+/* Adds the values to the running sum in one loop. Returns false, leaving the state unchanged, if the sum might overflow
+ * and the rows must be added one by one. */
 static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_agg_state *s) {
     const struct kl_column_vector *c = v->of;
     if (c->form == KL_CELL_REAL) {
@@ -41,7 +42,7 @@ static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_a
         s->value = kl_val_decimal(sum, 0);
         return true;
     }
-    const __int128 small = (__int128)1 << 110; /* so many of these stay below 38 digits */
+    const __int128 small = (__int128)1 << 110; /* a full batch of values below this sums to fewer than 38 digits */
     bool fits = (s->count == 0 || s->value.scale == c->type.scale) && sum < small && sum > -small;
     for (size_t i = 0; fits && i < v->n; i++) {
         __int128 x = c->decimals[v->rows[i]];
@@ -62,7 +63,8 @@ static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_a
         }                                                                                                              \
     }
 
-/* Leaves only the first of the least numbers, or of the greatest. NaN is above all. */
+/* Reduces a list of numbers to the first occurrence of its minimum (if `least` is set) or maximum. NaN is greater than
+ * all other values. */
 static void keep_extreme(struct values *v, bool least) {
     size_t first = 0;
     if (v->of->form == KL_CELL_INT) {
@@ -78,6 +80,8 @@ static void keep_extreme(struct values *v, bool least) {
     v->n = 1;
 }
 
+/* Adds a batch's non-NULL values to one aggregate. Uses a vectorized loop if possible, and otherwise passes each value
+ * to kl_agg__add_one through `slot`. */
 static enum kl_rc add_values(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
     struct values *v, struct kl_val *slot, struct kl_err *err) {
     bool sums = agg->kind == KL_AGG_SUM || agg->kind == KL_AGG_AVG;

@@ -1,8 +1,8 @@
-/* Comparisons of slots with values, tested for a vector at once.
+/* Evaluates comparisons of slots with values for a whole column vector at once.
  *
- * A condition becomes a tree of tests, each of which keeps the rows for which it is true. NOT is carried down to the
- * leaves, so NULL needs no third state. The loops have no branch that depends on a row: they write each place, and
- * count it if it is kept. */
+ * A condition is compiled into a tree of tests, each of which retains the rows for which it is true. NOT is pushed down
+ * to the leaves, so no third state is needed for NULL. The loops do not branch on row values: they always write the
+ * row's position, and advance the output only if the row passes. */
 #include "sql/exec/batch_filter.h"
 #include "sql/expr/node.h"
 
@@ -11,21 +11,21 @@
 
 #define MAX_TESTS 64
 #define MAX_DEPTH 8
-#define MAX_LIST 8 /* a longer IN list is searched, row by row */
+#define MAX_LIST 8 /* a longer IN list is evaluated row by row */
 
-/* How a cell compares with the value. */
+/* Bit flags for the result of comparing a cell with the test's value. */
 enum outcome { LESS = 1, EQUAL = 2, GREATER = 4, ANY_VALUE = 7, IS_NULL = 8 };
 
 struct kl_batch_test {
     enum { TEST_SLOT, TEST_ALL, TEST_ANY } kind;
     const struct kl_batch_test *next, *parts;
     size_t slot;
-    unsigned keeps; /* outcomes */
+    unsigned keeps; /* bit mask of the outcomes that pass the test */
     struct kl_val value;
-    kl_expr_cmp_fn *cmp; /* of the cell and the value; NULL: every cell that is not NULL counts as equal */
+    kl_expr_cmp_fn *cmp; /* compares a cell with the value; if NULL, every non-NULL cell counts as equal */
 };
 
-/* ---- testing ---- */
+/* ---- running tests ---- */
 
 static inline unsigned outcome_of(bool less, bool greater) { return 1u << (1 + greater - less); }
 
@@ -51,6 +51,8 @@ static unsigned compare_cell(const struct kl_batch_test *t, const struct kl_colu
         kept += ((nulls != NULL && nulls[at] ? IS_NULL : of_value) & keeps) != 0;                                      \
     }
 
+/* Compacts rows[0..n) to the rows whose cell passes the test, and returns their number. Common types have specialized
+ * loops. */
 static size_t keep_cells(const struct kl_batch_test *t, const struct kl_column_vector *v, uint16_t *rows, size_t n) {
     const bool *nulls = v->nulls;
     const unsigned keeps = t->keeps;
@@ -62,7 +64,8 @@ static size_t keep_cells(const struct kl_batch_test *t, const struct kl_column_v
     } else if (v->type.id == KL_T_BOOLEAN || t->cmp == kl_expr__cmp_fn(KL_TYPE(BIGINT), KL_TYPE(BIGINT))) {
         const int64_t *ints = v->ints, x = v->type.id == KL_T_BOOLEAN ? value->b : value->i;
         KEEP_BY(outcome_of(ints[at] < x, x < ints[at]))
-    } else if (v->form == KL_CELL_REAL && !isnan(kl_expr__to_double(value))) { /* NaN is above all */
+    } else if (v->form == KL_CELL_REAL && !isnan(kl_expr__to_double(value))) {
+        /* NaN is greater than all other values. */
         const double *reals = v->reals, x = kl_expr__to_double(value);
         KEEP_BY(outcome_of(reals[at] < x, !(reals[at] <= x)))
     } else if (v->form == KL_CELL_DECIMAL && value->type == KL_T_DECIMAL && value->scale == v->type.scale) {
@@ -80,6 +83,7 @@ static size_t keep_cells(const struct kl_batch_test *t, const struct kl_column_v
 static enum kl_rc keep_rows(
     const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err);
 
+/* Runs an OR test: compacts rows[0..*n) to the rows that pass at least one of its parts. */
 static enum kl_rc keep_any(
     const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err) {
     bool passes[KL_BATCH_ROWS] = {0};
@@ -102,6 +106,7 @@ static enum kl_rc keep_any(
     return KL_OK;
 }
 
+/* Compacts rows[0..*n) to the rows that pass the test, and updates *n. */
 static enum kl_rc keep_rows(
     const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err) {
     const struct kl_column_vector *v;
@@ -138,13 +143,13 @@ enum kl_rc kl_batch_keep_until(struct kl_row_batch *b, size_t slot, const struct
     return last->null && !key->nulls_first ? KL_OK : keep_rows(&t, b, b->rows, &b->n, err);
 }
 
-/* ---- from an expression ---- */
+/* ---- compiling expressions into tests ---- */
 
 struct making {
     struct kl_batch_filter *f;
-    struct kl_eval ev; /* with the filter's arena */
+    struct kl_eval ev; /* copy of the caller's context that allocates from the filter's arena */
     size_t first, n_tests;
-    const struct kl_batch_test **end; /* of f->tests */
+    const struct kl_batch_test **end; /* tail of the list f->tests */
 };
 
 static struct kl_batch_test *new_test(struct making *m, struct kl_batch_test t) {
@@ -155,7 +160,8 @@ static struct kl_batch_test *new_test(struct making *m, struct kl_batch_test t) 
     return made;
 }
 
-/* The slot of the batch that e is; a cast to BIGINT changes no integer. -1: none. */
+/* Returns the batch slot that e reads directly, or -1 if e is anything else. Ignores a cast of an integer to BIGINT,
+ * which does not change the value. */
 static int slot_of(const struct making *m, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_CAST && e->type.id == KL_T_BIGINT && kl_type_is_integer(e->args[0]->type.id)) {
         e = e->args[0];
@@ -174,7 +180,7 @@ static bool is_fixed(const struct making *m, const struct kl_expr *e) {
     return fixed;
 }
 
-/* The same number at the scale of a column of decimals, if it has no more digits than that. */
+/* Rescales a number to the scale of a decimal column, if that loses no digits. */
 static void match_scale(struct kl_val *v, struct kl_type column) {
     __int128 scaled;
     if (column.id == KL_T_DECIMAL && (v->type == KL_T_DECIMAL || kl_type_is_integer(v->type))) {
@@ -185,7 +191,8 @@ static void match_scale(struct kl_val *v, struct kl_type column) {
     }
 }
 
-/* A value that cannot be evaluated makes no test: the first row that needs it gets the error. */
+/* Builds a test that compares a column with a fixed value, or returns NULL if that is not possible. A value that fails
+ * to evaluate also yields NULL, so that the error is raised by the first row that needs it. */
 static struct kl_batch_test *comparison(
     struct making *m, const struct kl_expr *column, const struct kl_expr *value, unsigned keeps, bool negate) {
     struct kl_batch_test t = {.keeps = negate ? ANY_VALUE & ~keeps : keeps};
@@ -211,13 +218,15 @@ static struct kl_batch_test *test_of_cmp(struct making *m, const struct kl_expr 
         [KL_OP_GT] = GREATER,
         [KL_OP_GE] = GREATER | EQUAL};
     unsigned k = keeps[e->op], mirrored = (k & EQUAL) | (k & LESS) << 2 | (k & GREATER) >> 2;
-    if (m->ev.turns_us != NULL && kl_expr__knows_turn(e)) { /* it has to see each row */
+    if (m->ev.turns_us != NULL && kl_expr__knows_turn(e)) {
+        /* This comparison must run for each row, to update until_change_us. */
         return NULL;
     }
     return slot_of(m, e->args[0]) >= 0 ? comparison(m, e->args[0], e->args[1], k, negate)
                                        : comparison(m, e->args[1], e->args[0], mirrored, negate);
 }
 
+/* Builds the test for an IS condition on a slot. Returns NULL if the operand is not a slot of the batch. */
 static struct kl_batch_test *test_of_is(struct making *m, const struct kl_expr *of, unsigned is, bool negate) {
     static const uint8_t keeps[] = {[KL_EXPR_IS_NULL] = IS_NULL,
         [KL_EXPR_IS_NOT_NULL] = ANY_VALUE,
@@ -238,7 +247,8 @@ static struct kl_batch_test *test_of_is(struct making *m, const struct kl_expr *
 
 static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth);
 
-/* AND, OR, BETWEEN and IN: a test for each argument, but for the one that the others are compared with. */
+/* Builds the test for AND, OR, BETWEEN or IN, with one part per argument except the left operand of BETWEEN and IN.
+ * Returns NULL if any part cannot be vectorized. */
 static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
     bool logic = e->kind == KL_EXPR_KIND_LOGIC, in = e->kind == KL_EXPR_KIND_IN;
     negate ^= !logic && e->negate;
@@ -257,7 +267,8 @@ static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_exp
     return t;
 }
 
-/* Keeps the rows for which e is true; negate: false. NULL: no test does that. */
+/* Builds a test that retains the rows for which e is true, or for which it is false if `negate` is set. Returns NULL if
+ * e cannot be vectorized. */
 static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
     if (depth > MAX_DEPTH) {
         return NULL;
@@ -280,6 +291,8 @@ static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, 
     }
 }
 
+/* Splits a condition at its ANDs, and adds each part to the filter either as a vectorized test or as a remaining
+ * condition. */
 static void add_condition(struct making *m, const struct kl_expr *e) {
     struct kl_batch_filter *f = m->f;
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {

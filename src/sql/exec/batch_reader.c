@@ -1,26 +1,27 @@
-/* The rows of a source that meet a condition, found in its batches.
+/* Reads the rows of a source that satisfy a condition, using the source's batches.
  *
- * What is left of the condition after a batch's tests is evaluated only for the row that is asked for, so a row behind
- * the LIMIT cannot make the statement fail. */
+ * The part of the condition that the vectorized tests do not cover is evaluated only when a row is requested, so a row
+ * beyond the LIMIT cannot make the statement fail. */
 #include "sql/exec/batch_filter.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
-#define CHECK_EVERY 256 /* rows; also how many are read alone before a source is asked for a batch again */
+#define CHECK_EVERY 256 /* rows between deadline checks, and rows to read singly before trying a batch again */
 #define BATCH_STEPS 4000
-#define FEW_ROWS 16 /* of a batch: for them no vector is made */
+#define FEW_ROWS 16 /* for a batch of at most this many rows, building column vectors is not worthwhile */
 
 struct kl_batch_reader {
     struct kl_batch_reading o;
     struct kl_batch_filter filter;
-    struct kl_row_batch *batch; /* NULL: the row came from next() */
-    size_t i, at;               /* the next row of the batch; the place of the last one */
-    size_t alone;               /* rows still to be read by next() */
+    struct kl_row_batch *batch; /* current batch, or NULL if the current row came from the source's next() */
+    size_t i, at;               /* index of the next row in batch->rows; vector position of the current row */
+    size_t alone;               /* number of rows to read with next() before trying a batch again */
     uint64_t seen;
-    const struct kl_order_key *key; /* see kl_batch_reader_stop_at; NULL: nothing is left out */
+    const struct kl_order_key *key; /* set by kl_batch_reader_stop_at; if NULL, no rows are skipped by sort key */
     const struct kl_val *last;
-    const struct kl_column_vector *vectors[]; /* of the batch, by slot; NULL: not asked for yet */
+    /* the batch's vectors by slot; an element is NULL until it is first needed */
+    const struct kl_column_vector *vectors[];
 };
 
 struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reading *o) {
@@ -48,7 +49,8 @@ static enum kl_rc check_time(const struct kl_batch_reader *r, struct kl_err *err
 
 static bool has_rows_left(const struct kl_batch_reader *r) { return r->batch != NULL && r->i < r->batch->n; }
 
-/* Afterwards there is a batch, which may be empty, or rows are to be read alone. */
+/* Fetches and filters the next batch, which may end up empty. If the source declines, switches to reading single rows
+ * for a while. */
 static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     struct kl_row_batch *b;
     r->batch = NULL;

@@ -1,4 +1,5 @@
-/* The native executor over a kl_source: filter, stages (stages.h), ORDER BY, LIMIT. A join is a source (join.h). */
+/* The native executor. It reads rows from a kl_source and applies the filter, the stages (stages.h), ORDER BY and
+ * LIMIT. A join is also a source (join.h). */
 #ifndef KL_SQL_EXEC_EXEC_H
 #define KL_SQL_EXEC_EXEC_H
 
@@ -13,9 +14,9 @@ enum kl_agg_kind {
     KL_AGG_AVG,
     KL_AGG_BOOL_AND,
     KL_AGG_BOOL_OR,
-    KL_AGG_PERCENTILE_CONT, /* `second` is the fraction, `order` that of the argument */
+    KL_AGG_PERCENTILE_CONT, /* `second` is the fraction, and `order` is the sort order of the argument */
     KL_AGG_PERCENTILE_DISC,
-    /* From here on the result is a text that grows with each value. */
+    /* The remaining kinds concatenate their input, so their result is a string that grows with each value. */
     KL_AGG_STRING,
     KL_AGG_ARRAY,
     KL_AGG_JSON,
@@ -23,16 +24,17 @@ enum kl_agg_kind {
 };
 struct kl_agg {
     enum kl_agg_kind kind;
-    const struct kl_expr *arg;    /* NULL for COUNT(*) */
-    struct kl_type type;          /* of the result: kl_agg_type */
-    const struct kl_expr *second; /* the separator of string_agg, the value of json_object_agg; else NULL */
-    const struct kl_expr *filter; /* FILTER (WHERE ..), or NULL */
+    const struct kl_expr *arg; /* NULL for COUNT(*) */
+    struct kl_type type;       /* result type, as computed by kl_agg_type */
+    /* separator of string_agg, value of json_object_agg, or fraction of a percentile; otherwise NULL */
+    const struct kl_expr *second;
+    const struct kl_expr *filter; /* condition of the FILTER (WHERE ...) clause, or NULL */
     const struct kl_order_key *order;
     size_t n_order;
     bool distinct;
 };
-/* PostgreSQL's result type of an aggregate (sum(int) is bigint, sum(bigint) decimal, avg(int) decimal ...); KL_E_TYPE
- * when there is none. */
+/* Determines the result type of an aggregate by PostgreSQL's rules: for example, sum(int) is bigint, and sum(bigint)
+ * and avg(int) are decimal. Returns KL_E_TYPE if the aggregate does not accept the argument type. */
 enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type *ret, struct kl_err *err);
 
 struct kl_order_key {
@@ -40,103 +42,124 @@ struct kl_order_key {
     bool descending, nulls_first;
 };
 struct kl_select {
-    /* What the source must deliver: slot i of a row is column slots[i] of the table (KL_COL_SEQ, KL_COL_DELETED
-     * too). */
+    /* The columns that the source must deliver: slot i of a row holds table column slots[i], which may also be
+     * KL_COL_SEQ or KL_COL_DELETED. */
     const int16_t *slots;
     size_t n_slots;
-    /* staged: the filter sees only the first n_filter_slots of them, it and the order only the first n_order_slots. */
+    /* If `staged` is set, slots can be filled lazily: the filter reads only the first n_filter_slots slots, and the
+     * filter and ORDER BY together read only the first n_order_slots. */
     bool staged;
     size_t n_filter_slots, n_order_slots;
-    bool tombstones;              /* the source delivers rows that are deleted too */
-    const struct kl_expr *filter; /* NULL: every row */
-    /* Without aggregates: one expression per output column, over the table's slots. With aggregates (n_aggs > 0) they
-     * read ev->results; without stages exactly one row comes out then, and order is empty. */
+    bool tombstones;              /* whether the source also delivers deleted rows */
+    const struct kl_expr *filter; /* WHERE condition, or NULL to accept every row */
+    /* One expression per output column, evaluated over the table's slots. If the query has aggregates (n_aggs > 0), the
+     * expressions read ev->results. A query with aggregates but no stages returns exactly one row and has no sort
+     * keys. */
     const struct kl_expr **output;
     const struct kl_sink_col *cols;
     size_t n_output;
     struct kl_agg *aggs;
     size_t n_aggs;
-    /* GROUP BY, HAVING, windows and DISTINCT (stages.h), or NULL. With stages, LIMIT does not count rows of the source:
-     * a path may give the order, but may leave out no row. */
+    /* GROUP BY, HAVING, window functions and DISTINCT (stages.h), or NULL. With stages, LIMIT does not apply to the
+     * rows of the source, so an access path may provide the order but must not stop at the limit. */
     const struct kl_stages *stages;
-    struct kl_order_key *order; /* ties keep the order of the source */
+    struct kl_order_key *order; /* sort keys; rows with equal keys stay in source order */
     size_t n_order;
-    size_t n_order_asked; /* the same, also when n_order is 0 because rows come in that order */
-    size_t n_presorted;   /* leading keys in whose order the source delivers: kl_access_path.n_ordered */
-    const struct kl_expr *limit, *offset; /* NULL: none; no row needed; NULL value: no limit; negative: KL_E_EXEC */
-    /* In a plan with steps (plan/step.h) these fill the row: n_slots is what they have together, slots is NULL,
-     * and staging is about those of the last step. None: there is no FROM. */
+    size_t n_order_asked; /* number of ORDER BY keys, even if n_order is 0 because the source is already sorted */
+    /* number of leading sort keys by which the source is already sorted (kl_access_path.n_ordered) */
+    size_t n_presorted;
+    /* LIMIT and OFFSET, or NULL if absent. Neither reads a row. A NULL value means no limit, and a negative value fails
+     * with KL_E_EXEC. */
+    const struct kl_expr *limit, *offset;
+    /* In a plan with join steps (plan/step.h), the steps fill the row. Then n_slots is their total, `slots` is NULL,
+     * and lazy filling applies to the slots of the last step. A query without FROM has no steps. */
     const struct kl_step *steps;
     size_t n_steps;
-    const struct kl_select *other; /* the same query, beginning with another relation; counting chooses. Or NULL */
+    /* Another join order of this query that starts with a different relation, or NULL. The order is chosen at run time,
+     * from row counts. */
+    const struct kl_select *other;
 };
-/* What work costs, in rows of a scan in memory (0.08 us). */
+/* Costs of basic operations. The unit is one row of an in-memory scan, about 0.08 us. */
 enum kl_price {
-    KL_PRICE_ROW = 1,   /* of a scan, DuckDB's too */
-    KL_PRICE_ENTRY = 2, /* the next one of an index in memory, with its row */
+    KL_PRICE_ROW = 1,   /* scanning one row, natively or in DuckDB */
+    KL_PRICE_ENTRY = 2, /* reading the next entry of an in-memory index, and its row */
     KL_PRICE_STORED_ENTRY = 5,
-    KL_PRICE_LOOKUP = 5, /* in memory */
+    KL_PRICE_LOOKUP = 5, /* one lookup in an in-memory index */
     KL_PRICE_STORED_LOOKUP = 60,
-    KL_PRICE_DUCKDB = 4000, /* to begin */
+    KL_PRICE_DUCKDB = 4000, /* starting a query in DuckDB */
 };
 struct kl_select_limits {
-    struct kl_until until;  /* looked at every few hundred rows */
-    size_t max_sort_bytes;  /* memory for ORDER BY; KL_E_TOO_LARGE past it; 0: 256 MiB */
-    uint64_t max_scan_rows; /* 0: none; past it KL_E_COSTLY, before anything went into the sink: "not short, run me
-                               elsewhere" */
-    struct kl_range_values *first; /* among the source's ranges, or NULL: with ORDER BY and LIMIT it says what a row
-                                       needs now to be one of the first */
+    struct kl_until until; /* deadline and cancellation, checked every few hundred rows */
+    size_t max_sort_bytes; /* memory limit for ORDER BY (0 means 256 MiB); exceeding it fails with KL_E_TOO_LARGE */
+    /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
+     * sent to the sink, so that the caller can run the query elsewhere. */
+    uint64_t max_scan_rows;
+    /* One of the source's ranges, or NULL. With ORDER BY and LIMIT, the executor narrows it to the values that can
+     * still make it into the result. */
+    struct kl_range_values *first;
 };
-/* Pulls the source to its end (or to the limit), pushes into the sink (begin, rows, end). Does not close the source.
- * With ORDER BY and LIMIT only limit+offset rows are kept. ev->row is set by the executor. */
+/* Runs a query: reads the source until it ends or the limit is reached, and calls the sink's begin, row and end. Does
+ * not close the source. With ORDER BY and LIMIT, at most limit + offset rows are held in memory. The executor sets
+ * ev->row. */
 enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err);
 
-/* ---- values of an execution (values.c) ---- */
+/* ---- per-execution values (values.c, predicate_range.c) ---- */
+/* Evaluates a predicate range for one execution, casting its values to the column's type in ev->arena. If a value
+ * cannot be evaluated, the range accepts every row. The only error is KL_E_TOO_LARGE. */
 enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev,
     struct kl_range_values *ret, struct kl_err *err);
-/* Values of outer->plan->write->query or ->query: the statement's own, then those that the inner plan derives.
- * ret->plan is borrowed from the outer plan: do not release ret. */
+/* Binds the values for a nested plan (outer->plan->write->query or outer->plan->query): the statement's values,
+ * followed by those that the nested plan derives. ret->plan is borrowed from the outer plan, so do not release ret. */
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* Works out the derived values of a plan behind its own ones; vals has room for them. */
+/* Computes the plan's derived values and stores them after its n_values own values. vals must have space for them. */
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err);
-/* A DuckDB plan's LIMIT and OFFSET are not negative. */
+/* Returns KL_E_EXEC if the LIMIT or OFFSET of a DuckDB plan is negative. */
 enum kl_rc kl_sql__check_counts(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err);
-/* Gives literals of a VALUES list their column's type already when binding (`rows` stretches of `width` values), which
- * spares the writer. Those that do not fit stay as they are: kl_sql_insert_row says what is wrong. */
+/* Casts the literals of a VALUES list to their column types at bind time, to take that work off the writer thread. vals
+ * holds `rows` rows of `width` values. A value that cannot be cast is left unchanged, and kl_sql_insert_row reports the
+ * error later. */
 void kl_sql__convert_cells(
     const struct kl_plan *plan, struct kl_val *vals, size_t width, size_t rows, struct kl_arena *arena);
 
-/* ---- what writers evaluate (write_row.c) ---- */
-/* Row r of an INSERT: fills vals[table->n_cols], each of its column's type, defaults applied, NOT NULL checked. */
+/* ---- evaluating rows for INSERT and UPDATE (write_row.c) ---- */
+/* Evaluates row r of an INSERT into vals[0..table->n_cols). Casts each value to its column's type, applies defaults,
+ * and checks NOT NULL constraints. */
 enum kl_rc kl_sql_insert_row(
     const struct kl_bound *b, size_t r, struct kl_eval *ev, struct kl_val *vals, struct kl_err *err);
-/* Whether row r has no value for the column, or DEFAULT. */
+/* Returns true if row r of an INSERT omits the column or specifies DEFAULT for it. */
 bool kl_sql_leaves_default(const struct kl_bound *b, size_t r, unsigned col);
-/* Row of an INSERT whose cells come from write->query: given[i] is for targets[i]. number: 1-based, for messages. */
+/* Builds a row of an INSERT from an output row of write->query, where input[i] is the value for targets[i]. `number` is
+ * the 1-based row number for error messages. */
 enum kl_rc kl_sql_insert_given(const struct kl_bound *b, const struct kl_val *given, size_t number, struct kl_eval *ev,
     struct kl_val *vals, struct kl_err *err);
-/* CHECK constraints of the new row in ev->row: KL_E_CONSTRAINT. */
+/* Evaluates the table's CHECK constraints on the new row in ev->row. Returns KL_E_CONSTRAINT if one is violated. */
 enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_err *err);
-/* DO UPDATE: like kl_sql_update_row; ev->row holds old columns, _seq, EXCLUDED. ret_chosen false: its WHERE says no. */
+/* Applies ON CONFLICT DO UPDATE in the same manner as kl_sql_update_row. ev->row holds the old columns, _seq, and the
+ * columns of EXCLUDED. Sets *ret_chosen to false if the clause's WHERE condition rejects the row. */
 enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_chosen,
     bool *ret_changed, struct kl_err *err);
-/* UPDATE whose new values come from write->query: given[i] is for set_cols[i]. */
+/* Applies an UPDATE whose new values come from an output row of write->query, where input[i] is the value for
+ * set_cols[i]. */
 enum kl_rc kl_sql_update_given(const struct kl_bound *b, const struct kl_val *given, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err);
-/* New values of a row that the filter chose: ev->row holds the old slots; vals starts as a copy of the old columns.
- * ret_changed: any differs. Assigning a primary key column is refused when binding. */
+/* Applies the assignments of an UPDATE to a row that matched the filter. ev->row holds the old slots, and vals must
+ * start as a copy of the old columns. Sets *ret_changed to whether any value differs. Changing a primary key column is
+ * an error. */
 enum kl_rc kl_sql_update_row(
     const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_changed, struct kl_err *err);
-/* expr: of an EXPR default, bound; else not looked at. */
+/* Evaluates a column's default value. expr is the bound expression of a KL_DEFAULT_EXPR default, and is ignored for
+ * other kinds. */
 enum kl_rc kl_sql_eval_default(
     const struct kl_column *c, const struct kl_expr *expr, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-/* Values of the point access. *ret_none: one of them is NULL, which matches no row. */
+/* Evaluates the primary key of a point lookup into ret_vals. Sets *ret_none if no row can match, because a value is
+ * NULL or cannot be cast to its column's type. */
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,
     struct kl_val *ret_vals, bool *ret_none, struct kl_err *err);
-/* *val becomes v, as a value of the column; sets *changed if that is another one. */
+/* Casts v to the column's type, checks it against the column's declaration, and stores it in *val. Sets *changed if the
+ * value differs from the previous one. */
 enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
     bool *changed, struct kl_err *err);
 

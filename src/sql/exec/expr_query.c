@@ -1,22 +1,25 @@
-/* Queries inside others, and the subqueries of expressions: EXISTS, a single value, ANY and ALL. See plan/step.h.
+/* Runs nested queries, and evaluates subqueries in expressions: EXISTS, scalar subqueries, ANY and ALL. See
+ * plan/step.h.
  *
- * A subquery that is given values runs for them, as far as it has to, and remembers its last answer: rows often have
- * the same values one after the other. One that is given none runs once; ANY and ALL keep its rows then, IN with an
- * index over them. */
+ * A correlated subquery runs with the current outer parameters until its result is known. It caches its last result,
+ * because consecutive rows often have the same values. An uncorrelated subquery runs once; ANY and ALL then materialize
+ * its rows, and IN also builds a hash index over them. */
 #include "sql/exec/join_internal.h"
 
 #include <stdlib.h>
 
 #define TEST_STEPS 50
-#define RUN_STEPS 100     /* struct kl_steps */
-#define SURPRISE 4        /* times the expected price */
-#define PRICING_PRICE 200 /* about what choosing costs */
+#define RUN_STEPS 100     /* CPU steps (struct kl_steps) for starting one run */
+#define SURPRISE 4        /* the join order is chosen again if a run costs this many times the estimate */
+#define PRICING_PRICE 200 /* approximate cost of choosing a join order */
 
-/* ---- running a query inside another one ---- */
+/* ---- running nested queries ---- */
 
-/* The order is chosen for the values of the first run, and again after a run that cost far more than was expected. One
- * that counts on LIMIT ending it early gets what the safe order would cost, as a statement's does (docs/adr/065). Its
- * rows wait meanwhile. Once it has lost, the safe order stays. */
+/* A sink that buffers the rows of a speculative run.
+ *
+ * The join order is chosen for the values of the first run, and again after a run that cost far more than expected. An
+ * order that relies on LIMIT ending it early runs speculatively, with the cost of the safe order as its budget, just as
+ * a top-level query does (docs/adr/065). If it exceeds that budget, the safe order is used from then on. */
 
 struct waiting {
     struct kl_sink sink;
@@ -30,7 +33,9 @@ static enum kl_rc keep_waiting(struct kl_sink *sink, const struct kl_val *vals, 
     return kl_kept_add(&w->rows, vals, w->width, 0) ? KL_OK : kl_joins__no_room(w->ev, err);
 }
 
-/* *ret_lost: nothing went into the sink, and the statement has some budget left. */
+/* Runs the chosen join order speculatively, and forwards its rows only if it finishes within the cost of the safe
+ * order. Sets *ret_exceeded if it did not, but the statement still has budget left; the sink has then received
+ * nothing. */
 static enum kl_rc run_bet(
     const struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, bool *ret_lost, struct kl_err *err) {
     struct waiting w = {.sink = kl_joins__sink(keep_waiting), .ev = ev, .width = order->select->n_output};
@@ -59,6 +64,8 @@ static void choose_order(const struct kl_select *query, struct kl_eval *ev, stru
         .expected = (uint64_t)best.full};
 }
 
+/* Runs a nested query in its chosen join order, and falls back to the safe order if a speculative run exceeds its
+ * budget. Discards the choice if the run costs far more than expected. */
 static enum kl_rc run_chosen(
     struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
     if (order->safe != NULL) {
@@ -94,15 +101,15 @@ enum kl_rc kl_joins__run_inner(const struct kl_select *query, struct kl_query_or
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* ---- subqueries of expressions ---- */
+/* ---- subqueries in expressions ---- */
 
-/* One evaluation of a node. */
+/* The state of one evaluation of a subquery node. */
 struct asking {
     struct kl_sink sink;
     const struct kl_expr_query *q;
     struct kl_query_run_state *state;
     struct kl_eval *ev;
-    struct kl_val *pair; /* ANY, ALL: the left values, then room for a row of the query */
+    struct kl_val *pair; /* for ANY and ALL: the left values, followed by space for one row of the subquery */
     struct kl_val answer;
     uint64_t n_rows;
 };
@@ -117,9 +124,10 @@ static struct kl_query_run_state *state_of(const struct kl_expr *e, struct kl_jo
 
 static bool compares(const struct kl_expr_query *q) { return q->kind == KL_QUERY_ANY || q->kind == KL_QUERY_ALL; }
 
-/* ---- row by row; KL_E_END: the answer is certain ---- */
+/* ---- row-by-row evaluation (KL_E_END means that the result is known) ---- */
 
-/* ANY is true if one comparison is, ALL is false if one is; else both are NULL if one is. */
+/* Compares the left values with one row of the subquery. ANY is true if any comparison is true, and ALL is false if any
+ * is false. Otherwise, both are NULL if any comparison is NULL. */
 static enum kl_rc compare_row(struct asking *a, const struct kl_val *vals, struct kl_err *err) {
     const struct kl_val *outer = a->ev->row;
     struct kl_arena_mark mark = kl_arena_mark(a->ev->arena);
@@ -154,9 +162,9 @@ static enum kl_rc take_row(struct kl_sink *sink, const struct kl_val *vals, stru
     return vals->null || kl_val_dup(&a->state->kept.arena, vals, &a->answer) ? KL_OK : kl_joins__no_room(a->ev, err);
 }
 
-/* ---- ANY and ALL over kept rows ---- */
+/* ---- ANY and ALL over materialized rows ---- */
 
-/* False: one of them is NULL. */
+/* Hashes n values. Returns false if any of them is NULL. */
 static bool hash_row(const struct kl_val *vals, size_t n, uint64_t *ret) {
     *ret = 0;
     for (size_t i = 0; i < n; i++) {
@@ -168,7 +176,7 @@ static bool hash_row(const struct kl_val *vals, size_t n, uint64_t *ret) {
     return true;
 }
 
-/* Rows with a NULL all have the hash 0. */
+/* Materializes one row of the subquery. All rows that contain a NULL get the hash 0. */
 static enum kl_rc keep_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct asking *a = KL_CONTAINER_OF(sink, struct asking, sink);
     uint64_t hash = 0;
@@ -205,6 +213,8 @@ static enum kl_rc compare_hashed(struct asking *a, uint64_t hash, struct kl_err 
     return KL_OK;
 }
 
+/* Evaluates ANY or ALL against the materialized rows, using the hash index if possible. Returns KL_E_END if a row
+ * decided the result. */
 static enum kl_rc compare_kept(struct asking *a, struct kl_err *err) {
     const struct kl_kept *k = &a->state->kept;
     uint64_t hash = 0;
@@ -212,7 +222,7 @@ static enum kl_rc compare_kept(struct asking *a, struct kl_err *err) {
         KL_TRY(compare_hashed(a, hash, err));
         return a->state->has_null ? compare_hashed(a, 0, err) : KL_OK;
     }
-    /* With a NULL on the left no row is equal, but one may be unknown. */
+    /* If a left value is NULL, no row can be equal, but a comparison may still yield NULL. */
     if (a->q->n_left == 1) {
         a->answer = k->n > 0 ? kl_val_null(KL_T_BOOLEAN) : a->answer;
         return KL_OK;
@@ -238,7 +248,7 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     KL_TRY(keys != NULL ? kl_eval_spend(ev, k->n * KL_PRICE_ROW) : kl_joins__no_room(ev, err));
     for (size_t i = 0; i < k->n_buckets; i++) {
         for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
-            /* what has no value in the type is equal to none of its values */
+            /* Skip a value that cannot be cast, because it equals no value of the target type. */
             n += !row->vals->null && kl_val_cast(row->vals, type, KL_CAST_EXPLICIT, arena, &keys[n], NULL) == KL_OK;
         }
     }
@@ -254,7 +264,7 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     return KL_OK;
 }
 
-/* ---- the node ---- */
+/* ---- evaluating the subquery node ---- */
 
 static bool is_remembered(const struct kl_expr *e, const struct kl_query_run_state *s, const struct kl_val *args) {
     bool same = s->is_known && (e->n_args == 0 || !(e->flags & KL_EXPR_VOLATILE));
@@ -302,7 +312,7 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     }
     kl_arena_rewind(ev->arena, mark);
     *ret = a.answer;
-    /* The next run takes its bytes away, perhaps while they are still in use. */
+    /* Copy a correlated result, because the next run frees its bytes, possibly while they are still in use. */
     bool stays = q->n_given == 0 || kl_val_borrowed(ret) == 0;
     return stays || kl_val_dup(ev->arena, &a.answer, ret) ? KL_OK : kl_sql__no_room(err);
 }

@@ -1,19 +1,19 @@
-/* The stages that hash rows by keys: GROUP BY with HAVING, DISTINCT, and DISTINCT ON. See stages.h.
+/* The stages that hash rows by key: GROUP BY with HAVING, DISTINCT, and DISTINCT ON. See stages.h.
  *
- * Rows are read a batch at a time, and the groups of a batch go out in the order in which they were first met. A batch
- * is the whole input, unless rows come in the order of something that is the same within a group: then it ends where
- * that changes, since no later row can belong to one of its groups.
+ * Rows are read one batch at a time, and the groups of a batch are emitted in order of first appearance. Normally the
+ * whole input is one batch. If the input is sorted by values that are constant within a group, a batch ends where those
+ * values change, because no later row can belong to one of its groups.
  *
- * DISTINCT needs no batches where the first row of a group is the one that stays: that row goes out at once. */
+ * DISTINCT needs no batches if the first row of each group is the one to return, so it emits that row immediately. */
 #include "sql/exec/agg.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
 
-#define GROUP_STEPS 100 /* for kl_eval_charge, of a group that goes out */
+#define GROUP_STEPS 100 /* CPU steps charged for each emitted group */
 
 struct group {
     struct group *next;
-    struct kl_agg_room row; /* the values of the row that stands for it; DISTINCT ON: then its keys of ORDER BY */
+    struct kl_agg_room row; /* the group's representative row, followed by its ORDER BY keys for DISTINCT ON */
     struct kl_agg_state states[];
 };
 
@@ -22,15 +22,16 @@ struct stage {
     struct kl_stage_input in;
     const struct kl_grouping *by;
     const struct kl_expr *having;
-    size_t n_kept;   /* values of a row that are there before this stage */
-    size_t n_rivals; /* DISTINCT ON: keys of ORDER BY, by which a later row may replace the first */
-    size_t n_batch;  /* keys of ORDER BY whose change ends a batch */
+    size_t n_kept;   /* number of values in an input row */
+    size_t n_rivals; /* for DISTINCT ON: number of ORDER BY keys that decide which row represents a group */
+    size_t n_batch;  /* number of leading ORDER BY keys whose change ends a batch */
     struct kl_aggregator aggs;
     struct kl_key_table table;
-    struct group *first, **last; /* of the batch, that have not gone out */
-    struct kl_agg_room batch;    /* the keys of this batch */
-    struct kl_val *keys;         /* of the row at hand: for the table, or for its batch */
-    struct kl_val *copy;         /* a row and its keys of ORDER BY; between batches, the first row of the next */
+    struct group *first, **last; /* groups of the current batch that have not been emitted yet */
+    struct kl_agg_room batch;    /* values of the keys that delimit the current batch */
+    struct kl_val *keys;         /* scratch space for the current row's group keys or batch keys */
+    /* scratch space for a row and its ORDER BY keys; between batches, holds the next batch's first row */
+    struct kl_val *copy;
     bool has_waiting, ended;
 };
 
@@ -41,7 +42,7 @@ static enum kl_rc eval_order(struct stage *s, size_t n, struct kl_val *ret, stru
     return KL_OK;
 }
 
-/* The group of the row at hand. */
+/* Finds or creates the group of the current row. */
 static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new, struct kl_err *err) {
     for (size_t i = 0; i < s->by->n_keys; i++) {
         const struct kl_expr *key = s->by->keys[i];
@@ -51,7 +52,7 @@ static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new,
     return *ret != NULL ? KL_OK : kl_agg__full(&s->aggs, err);
 }
 
-/* *ret_other: the row at hand is the first of another batch. */
+/* Sets *ret_other if the current row belongs to the next batch. The first row of a batch defines its keys. */
 static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *err) {
     KL_TRY(eval_order(s, s->n_batch, s->keys, err));
     *ret_other = s->batch.bytes != NULL && !kl_keys_equal((struct kl_val *)s->batch.bytes, s->keys, s->n_batch);
@@ -68,6 +69,8 @@ static void begin_batch(struct stage *s) {
     s->last = &s->first;
 }
 
+/* Adds a row to its group's aggregates. The row becomes the group's representative if it is the first one or, for
+ * DISTINCT ON, if it sorts before the current representative. */
 static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_err *err) {
     struct group *g;
     bool keep;
@@ -88,7 +91,8 @@ static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_e
     return kl_agg__add(&s->aggs, g->states, err);
 }
 
-/* Aggregates without GROUP BY have a result for no rows too. No expression reads a slot then. */
+/* Creates the single group that aggregates without GROUP BY return for empty input. Its slots are NULL, but no
+ * expression reads them. */
 static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl_err *err) {
     for (size_t i = 0; i < s->n_kept; i++) {
         row[i] = kl_val_null(KL_T_NULL);
@@ -99,8 +103,9 @@ static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl
                : kl_agg__full(&s->aggs, err);
 }
 
-/* The row that ends a batch waits in s->copy. What it borrows stays, since its source is not asked meanwhile; and the
- * source finds the row as it left it. */
+/* Reads and groups one batch of rows. The row that ends the batch is saved in s->copy. A shallow copy is enough,
+ * because the source is not called until the next batch. The row is restored before that call, so the source finds it
+ * unchanged. */
 static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err *err) {
     begin_batch(s);
     if (s->has_waiting) {
@@ -122,6 +127,7 @@ static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err 
     }
 }
 
+/* Returns the next group that satisfies HAVING, as its representative row followed by its aggregate results. */
 static enum kl_rc next_group(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
     struct kl_eval *ev = s->in.ev;
@@ -160,6 +166,7 @@ static void close_stage(struct kl_source *source) {
     s->in.from->close(s->in.from);
 }
 
+/* Creates a grouping stage on top of in->from, and replaces in->from with it. Returns NULL if out of memory. */
 static struct stage *new_stage(struct kl_stage_input *in, const struct kl_grouping *by, size_t n_aggs) {
     size_t n_order = in->sel->n_order_asked;
     struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);

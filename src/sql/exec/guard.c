@@ -1,8 +1,9 @@
-/* Tests rows against guards. See subquery.h. */
+/* Tests rows against policy filters. See subquery.h. */
 #include "sql/exec/subquery.h"
 
 enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct kl_err *err) {
-    /* To a scan the first means "no such row", to a request the second "try another executor". */
+    /* Do not propagate these codes: a scan reads NOT_FOUND as "no such row", and a request reads UNSUPPORTED as "try
+     * another executor". */
     rc = rc == KL_E_NOT_FOUND || rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
         kl_err_clear(err);
@@ -26,7 +27,8 @@ enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret
     return KL_OK;
 }
 
-/* Of a row that does not pass g: the restrictive policy that is in the way; NULL: no permissive one lets it in. */
+/* Finds the restrictive policy that rejects a row that fails g. Sets *ret to its name, or to NULL if no permissive
+ * policy accepts the row. */
 static enum kl_rc find_culprit(const struct kl_guard *g, struct kl_eval *ev, const char **ret, struct kl_err *err) {
     bool permitted = false;
     *ret = NULL;

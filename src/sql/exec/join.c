@@ -1,36 +1,37 @@
-/* The steps of a query as one source of rows: nested loops. See join.h.
+/* Presents the join steps of a query as one row source, using nested loops. See join.h.
  *
- * A step is *asked* once for each row of the steps before it, and answers from one of two places:
+ * A step runs once for each row of the steps before it, and gets its rows from one of two places:
  *
- *   its source   a table by its path. The source stays open, and begins again with the new outer values
- *   kept rows    of a query, or of a table that has been asked so often that reading it whole costs no more than was
- *                spent on it already. They are found by the hash of the step's keys, so a join without an index costs
- *                a few scans of its table at most
+ * - Its source, which reads a table by an access path. The source stays open and is restarted with the new outer
+ *   values.
+ * - Materialized rows, either of a query or of a table that has been probed so often that reading all of it costs no
+ *   more than the probes so far. They are looked up by the hash of the step's keys, so a join without an index costs at
+ *   most a few scans of its table.
  *
- * `on` is evaluated on whatever comes, so both may let in too much. */
+ * Both may return extra rows, because `on` is evaluated on every row. */
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
 #include "sql/expr/slots.h"
 
-#define ROW_STEPS 100     /* struct kl_steps, so that long joins look at their deadline */
-#define KEEP_FROM 64      /* below this price a step is not worth a thought */
-#define STRUCK_PER_ROW 16 /* so many rows of a batch are left out for the price of one */
-#define KEEP_FACTOR 3     /* keeping a row costs that much more than looking at it */
+#define ROW_STEPS 100     /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
+#define KEEP_FROM 64      /* materializing a step is not considered until it has cost this much */
+#define STRUCK_PER_ROW 16 /* filtering this many rows out of a batch costs as much as reading one row */
+#define KEEP_FACTOR 3     /* materializing a row costs this many times as much as reading it */
 
 struct join {
     struct kl_source source;
     const struct kl_select *sel;
-    struct kl_eval ev;              /* its row is the one that next() fills */
-    const struct kl_sorter *sorter; /* that its rows go into, or NULL */
-    struct kl_val *own_row;         /* of join_next_copy */
-    bool is_repeated;               /* the query may run again in this statement */
+    struct kl_eval ev;              /* evaluation context; ev.row is the row that next() fills */
+    const struct kl_sorter *sorter; /* sorter that receives the join's rows, or NULL */
+    struct kl_val *own_row;         /* private row buffer for join_next_copy */
+    bool is_repeated;               /* whether the query may run again in this statement */
     bool has_begun, has_ended;
-    bool has_asked; /* its only step, for skip() */
+    bool has_asked; /* skip() has already started the query's only step */
 };
 
-/* One step at work. */
+/* One level of the nested loops: a step and the context in which it runs. */
 struct loop {
     const struct kl_step *step;
     struct kl_step_run *run;
@@ -97,8 +98,10 @@ static inline enum kl_rc test(const struct kl_expr *e, struct kl_eval *ev, bool 
     return KL_OK;
 }
 
-/* ---- rows of a table ---- */
+/* ---- reading a table ---- */
 
+/* Opens the step's source on an access path, or restarts it for the new outer values, and charges the cost of a
+ * lookup. */
 static enum kl_rc open_source(const struct loop *l, const struct kl_access_path *path, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     struct kl_opener *opener = l->ev->joins->opener;
@@ -124,6 +127,8 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
     return KL_OK;
 }
 
+/* Reads the next row through a batch reader, creating the reader on first use. Charges the budget for the rows that it
+ * filters out. */
 static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     uint64_t before = run->stats.read;
@@ -143,10 +148,10 @@ static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wa
     return rc == KL_OK || rc == KL_E_END ? (paid != KL_OK ? paid : rc) : rc;
 }
 
-/* Rows that do not meet `wanted` may be left out. */
+/* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
 static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
     struct kl_step_run *run = l->run;
-    uint64_t before = l->ev->budget->spent; /* a source pays for what it passes over */
+    uint64_t before = l->ev->budget->spent; /* the source itself charges for the rows that it skips */
     bool in_batches = run->batches != NULL || kl_batches_begin(run->source, run->n_opened_rows++, l->ev);
     enum kl_rc rc =
         in_batches ? next_of_batches(l, wanted, err) : run->source->next(run->source, l->row + l->step->first, err);
@@ -159,7 +164,7 @@ static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_ex
     return rc;
 }
 
-/* The step's slots [from, to), as far as next() has left them out. */
+/* Fills those of the step's slots in [from, to) that the source's next() did not fill. */
 static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to, struct kl_err *err) {
     struct kl_source *s = l->run->source;
     from = KL_MAX(from, l->run->n_filled);
@@ -168,9 +173,10 @@ static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to
                                               : s->fill(s, from, to, l->row + l->step->first, err);
 }
 
-/* ---- keeping ---- */
+/* ---- materializing a table ---- */
 
-/* Of the keys of the step's own row, or of the outer one. KL_E_END: one of them is NULL, which is equal to nothing. */
+/* Hashes the join keys of the step's own row if `own` is set, and otherwise of the outer row. Returns KL_E_END if a key
+ * is NULL, because such a row matches nothing. */
 static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(l->ev->arena);
     bool null = false;
@@ -185,8 +191,9 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
     return null ? KL_E_END : KL_OK;
 }
 
-/* Keeps the step's row, unless no outer row can want it. A condition that fails for a row which nobody asks for must
- * not end the statement: `on` fails again if somebody does. KL_E_DECLINED: a key has failed. KL_E_TOO_LARGE. */
+/* Materializes the step's current row, unless no outer row can match it. An error in a fixed condition is ignored,
+ * because the row may never be needed; if it is, `on` raises the error again. Returns KL_E_DECLINED if a key cannot be
+ * evaluated, or KL_E_TOO_LARGE if out of memory. */
 static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
@@ -205,6 +212,8 @@ static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     return kl_kept_add(&l->run->kept, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK : KL_E_TOO_LARGE;
 }
 
+/* Returns true if the step's table should be materialized, because continuing to probe it is likely to cost more than
+ * reading it once. */
 static bool wants_keeping(const struct loop *l) {
     struct kl_step_run *run = l->run;
     if (run->cannot_keep || !l->step->may_keep) {
@@ -213,16 +222,17 @@ static bool wants_keeping(const struct loop *l) {
     bool wants = run->prices.is_copied || run->scans_often;
     if (!wants && run->spent >= KEEP_FROM) {
         uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
-        bool scans = kl_access_reads_all(l->step->path); /* then it only gets worse */
+        /* repeating a full scan never pays off, so materialize sooner */
+        bool scans = kl_access_reads_all(l->step->path);
         wants = run->spent >= whole * (scans ? 1 : KEEP_FACTOR) || run->spent / run->stats.asked >= whole / 2;
-        /* The size of the table may be a guess, and rows of batches cost little. */
+        /* Also count scans and rows, because the table size may be a guess and batched rows add little cost. */
         wants |= scans && (run->n_ends >= 2 || run->stats.read >= 2 * run->table_rows);
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
 }
 
-/* Reads the table whole. It goes on by its path if that does not work out, or if its keys tell so little that looking
- * through their rows takes longer than the path did. */
+/* Reads and materializes the step's table. The step keeps using its access path if that fails, or if the keys are so
+ * unselective that searching a hash bucket would cost more than the path did. */
 static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     uint64_t by_path = run->stats.asked > 0 ? run->spent / run->stats.asked : UINT64_MAX;
@@ -247,7 +257,7 @@ static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* ---- rows of a query ---- */
+/* ---- materializing a query ---- */
 
 struct keeping {
     struct kl_sink sink;
@@ -255,6 +265,7 @@ struct keeping {
     bool by_keys;
 };
 
+/* Copies one result row of the step's query into the step's slots, and materializes it. */
 static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct keeping *k = KL_CONTAINER_OF(sink, struct keeping, sink);
     const struct loop *l = k->loop;
@@ -277,7 +288,8 @@ static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *e
     return !by_keys || kl_kept_index(&l->run->kept) ? KL_OK : kl_joins__no_room(l->ev, err);
 }
 
-/* Without given values it runs once. */
+/* Runs the step's query and materializes its rows. If the query is uncorrelated, the rows are reused for all outer
+ * rows. */
 static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
     bool once = kl_step_runs_once(l->step), by_keys = once && l->step->n_keys > 0;
     enum kl_rc rc = run_query(l, by_keys, err);
@@ -289,8 +301,10 @@ static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
     return rc;
 }
 
-/* ---- one step ---- */
+/* ---- running one step ---- */
 
+/* Positions the step for the current outer row: materializes its rows if necessary or worthwhile, then either opens its
+ * source or looks up the hash bucket. */
 static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
@@ -313,7 +327,7 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
     return rc == KL_OK || rc == KL_E_END ? pay(l->ev, KL_PRICE_ROW, err) : rc;
 }
 
-/* Whether a part of e that reads only outer values is not true. */
+/* Returns true if some conjunct of e reads only outer values and is not true, so that no row can match. */
 static bool is_ruled_out(const struct loop *l, const struct kl_expr *e) {
     struct kl_err ignored = {0};
     bool is = false, meets;
@@ -326,8 +340,8 @@ static bool is_ruled_out(const struct loop *l, const struct kl_expr *e) {
     return is;
 }
 
-/* For the row that the steps before it have now. Keys are evaluated before the conditions that may guard them, as in
- * `a.n <> 0 AND b.id = 10 / a.n`: a key that fails is no error if these let no row through. */
+/* Starts the step for the current outer row. Keys are evaluated before the conditions that may protect them, as in `a.n
+ * <> 0 AND b.id = 10 / a.n`. An error in a key is therefore ignored if those conditions reject the outer row. */
 static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
     enum kl_rc rc = find_rows(l, is_repeated, err);
     if (!kl_joins__is_bad_value(rc) || l->step->on == NULL || !is_ruled_out(l, l->step->on)) {
@@ -354,8 +368,9 @@ static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) 
     return pay(l->ev, KL_PRICE_ROW, err);
 }
 
-/* Under ORDER BY with a LIMIT: whether the columns that are known by now put the row behind all that are kept. Then
- * neither its conditions nor the steps after it have to be asked. ret_key: the one that says so; SIZE_MAX: none. */
+/* Checks, for ORDER BY with a LIMIT, whether the columns available so far already sort the row after all rows in the
+ * full sorter. If so, the row's conditions and later steps can be skipped. Sets *ret_key to the deciding key (n_keys
+ * for a tie on all keys), or to SIZE_MAX if the row may still qualify. */
 static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct kl_err *err) {
     const struct kl_sorter *s = l->join->sorter;
     size_t first = l->step->first, n = kl_joins__known_keys(l->join->sel, l->step), i = 0;
@@ -369,7 +384,7 @@ static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct k
     return KL_OK;
 }
 
-/* The next row that meets `on`, or the NULLs of a LEFT JOIN. */
+/* Advances to the next row that satisfies `on`, or produces the row of NULLs for a LEFT JOIN without a match. */
 static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
@@ -380,11 +395,12 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         bool meets = false;
         KL_TRY(s != NULL && s->n > 0 && s->n == s->bound ? comes_too_late(l, &late_by, err) : KL_OK);
         bool is_late = late_by != SIZE_MAX;
-        /* Only rows that meet `on` come in order: it may hold a key to one value, which the path leaves out. */
+        /* Only the rows that satisfy `on` are presorted, because `on` may fix a sort key that the access path
+         * ignores. */
         bool may_end = is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted;
         KL_TRY(is_late && !may_end ? KL_OK : test(l->step->on, l->ev, &meets, err));
         if (meets && may_end) {
-            return KL_E_END; /* all that follow are late too */
+            return KL_E_END; /* all later rows also sort past the limit */
         }
         if (meets) {
             run->has_match = true;
@@ -396,14 +412,14 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         return rc;
     }
     for (size_t i = 0; i < l->step->n_slots; i++) {
-        l->row[l->step->first + i] = kl_val_null(KL_T_NULL); /* whoever reads a slot knows its type */
+        l->row[l->step->first + i] = kl_val_null(KL_T_NULL); /* slot expressions supply the type of a NULL */
     }
     run->has_match = run->has_ended = true;
     run->from_source = false;
     return KL_OK;
 }
 
-/* n_wanted: of its slots. */
+/* Advances to the next row that passes the step's `on` and `filter`, and fills at least its first n_wanted slots. */
 static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct kl_err *err) {
     for (bool passes = false; !passes;) {
         KL_TRY(next_match(l, err));
@@ -414,8 +430,9 @@ static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct 
     return KL_OK;
 }
 
-/* ---- all steps ---- */
+/* ---- running all steps ---- */
 
+/* Advances step i to its next row. If `begins` is set, first starts the step for a new outer row. */
 static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val *row, struct kl_err *err) {
     const struct kl_step *step = &j->sel->steps[i];
     struct kl_joins *joins = j->ev.joins;
@@ -424,7 +441,7 @@ static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val
     if (l.run == NULL) {
         return kl_sql__no_room(err);
     }
-    /* Only the last step can leave slots for later: those of the others are the same for many rows. */
+    /* Only the last step fills its slots lazily, because the slots of earlier steps are shared by many rows. */
     size_t wanted =
         i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
     int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
@@ -434,6 +451,8 @@ static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val
     return rc;
 }
 
+/* Produces the next joined row by advancing the innermost step, and backtracking to an outer step whenever one is
+ * exhausted. A query without steps returns one row. */
 static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     size_t n = j->sel->n_steps, i = j->has_begun ? n - 1 : 0;
@@ -454,7 +473,8 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
     }
 }
 
-/* For stages, which put other rows in the caller's place between two calls: the outer steps' slots have to stay. */
+/* Produces the next joined row in a private buffer and copies it out. Stages need this because they overwrite the
+ * caller's row between calls, whereas the slots of the outer steps must persist. */
 static enum kl_rc join_next_copy(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     KL_TRY(join_next(source, j->own_row, err));
@@ -470,7 +490,7 @@ static enum kl_rc join_fill(struct kl_source *source, size_t from, size_t to, st
     return to > last->first ? fill_slots(&l, from, KL_MIN(to - last->first, last->n_slots), err) : KL_OK;
 }
 
-/* Of a query over one table, whose source may count entries in place of rows. */
+/* Skips up to n rows of a single-table query, if its source can count index entries instead of reading rows. */
 static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     const struct kl_step *step = j->sel->steps;
@@ -511,8 +531,8 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
         KL_TRY(j.own_row != NULL ? KL_OK : kl_sql__no_room(err));
     }
     enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
-    for (size_t i = 0; rc != KL_OK && rc != KL_E_END && i < sel->n_steps;
-         i++) { /* a failed source cannot begin again */
+    /* Close the sources after an error, because a failed source cannot be restarted. */
+    for (size_t i = 0; rc != KL_OK && rc != KL_E_END && i < sel->n_steps; i++) {
         struct kl_step_run *run = ev->joins->steps[sel->steps[i].number];
         if (run != NULL) {
             close_source(run);

@@ -1,12 +1,12 @@
-/* Runs a plan with steps (plan/step.h): nested loops, which read a step once and keep its rows when that is cheaper.
+/* Executes a plan with join steps (plan/step.h) as nested loops. A step is read once and materialized if that is
+ * cheaper than repeating its lookups.
  *
- *   join.c         the steps of a query as one source of rows, for kl_select_run
- *   step_queries.c the rows of a step that is a query, a set operation, a list or a recursion
- *   expr_query.c   subqueries in expressions
- *                  and the order of steps of any query inside another one
- *   price.c        what a query is likely to cost, and with which relation it should begin
+ *   join.c         presents the steps of a query as one row source for kl_select_run
+ *   step_queries.c produces the rows of a step that is a query, a set operation, a list or a recursive query
+ *   expr_query.c   evaluates subqueries in expressions, and chooses the join order of nested queries
+ *   cost.c         estimates the cost of a query, and chooses the relation to start with
  *
- * Every row that is looked at is paid from ev->budget. One thread. */
+ * Every row that is examined is charged to ev->budget. An execution runs on a single thread. */
 #ifndef KL_SQL_EXEC_JOIN_H
 #define KL_SQL_EXEC_JOIN_H
 
@@ -14,63 +14,68 @@
 #include "sql/exec/kept.h"
 #include "sql/plan/step.h"
 
-/* A table as it is now, for the statement's caller. */
+/* The current costs of reading a table for the user who runs the statement. */
 struct kl_table_prices {
-    uint64_t lookup, entry, scan; /* enum kl_price: to begin in an index; for each row there; for each row of a scan */
-    bool is_copied;               /* each opening copies all rows, whatever the path */
+    /* costs (enum kl_cost) of one index lookup, of each index entry, and of each scanned row */
+    uint64_t lookup, entry, scan;
+    bool is_copied; /* opening the table copies all of its rows, regardless of the access path */
     bool in_memory;
-    bool in_files; /* some rows would have to be read from archived files */
+    bool in_files; /* some rows would have to be read from archived segments */
 };
-/* Where rows come from: the engine. All that it opens is of one moment, and has passed the step's guard. */
+/* The engine's interface for opening tables. All sources that it opens read the same snapshot, and return only rows
+ * that pass the step's policy filter. */
 struct kl_opener {
-    /* Slots are the step's, from 0. The source may use ev->arena until it is closed, and ev until it begins again. */
+    /* Opens a source that delivers the step's slots, numbered from 0. The source may use ev->arena until it is closed,
+     * and ev until it is restarted. */
     enum kl_rc (*open)(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     void (*prices)(struct kl_opener *o, const struct kl_step *step, struct kl_table_prices *ret);
-    uint64_t (*size)(struct kl_opener *o, const struct kl_step *step); /* rows of its table, about */
-    /* About how many rows lie on the path, for the values in ev. False: nothing is known. */
+    /* estimates the number of rows in the step's table */
+    uint64_t (*size)(struct kl_opener *o, const struct kl_step *step);
+    /* Estimates the number of rows on an access path, using the values in ev. Returns false if no estimate is
+     * available. */
     bool (*count)(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
         struct kl_eval *ev, uint64_t *ret);
 };
 
-/* What a step has done, for EXPLAIN ANALYZE. */
+/* Execution statistics of a join step, for EXPLAIN ANALYZE. */
 struct kl_step_stats {
-    uint64_t asked;  /* once for each outer row */
-    uint64_t read;   /* rows that came from its table or query */
-    uint64_t passed; /* to the next step */
-    int64_t ns;      /* with that of the queries inside it */
+    uint64_t asked;  /* number of executions, one per outer row */
+    uint64_t read;   /* number of rows read from the step's table or query */
+    uint64_t passed; /* number of rows passed to the next step */
+    int64_t ns;      /* elapsed nanoseconds, including nested queries */
     bool is_kept, in_memory;
-    bool gave_up; /* the first step of an order that has spent its budget */
+    bool gave_up; /* set on the first step of a join order that exhausted its budget */
 };
 
-/* ---- one execution ---- */
-/* Of a query inside another one. Zeros at first. */
+/* ---- execution state ---- */
+/* The join order chosen for a nested query. A zeroed struct means that none has been chosen yet. */
 struct kl_query_order {
-    const struct kl_select *select; /* the order of steps that runs; NULL: it has to be chosen */
-    const struct kl_select *safe;   /* takes over once a run has cost safe_price; or NULL */
-    uint64_t expected, safe_price;  /* of one run */
+    const struct kl_select *select; /* join order in use, or NULL if one must be chosen */
+    const struct kl_select *safe;   /* fallback order, used once a run has cost more than safe_cost; may be NULL */
+    uint64_t expected, safe_price;  /* estimated costs of one run in the chosen order and in the fallback order */
 };
 struct kl_step_run {
     struct kl_step_stats stats;
     struct kl_table_prices prices;
-    struct kl_eval ev;     /* of its source */
-    struct kl_arena arena; /* likewise */
+    struct kl_eval ev;     /* evaluation context of the step's source */
+    struct kl_arena arena; /* memory of the step's source */
     struct kl_arena_mark opened;
-    struct kl_source *source;        /* stays open from one outer row to the next; NULL: there is none */
-    struct kl_batch_reader *batches; /* reads the source from some row on; or NULL */
-    uint64_t n_opened_rows;          /* that it has given since it began */
-    size_t n_filled;                 /* slots of its row that next() fills */
+    struct kl_source *source;        /* open source, reused from one outer row to the next; NULL if closed */
+    struct kl_batch_reader *batches; /* reads the source once the scan has switched to batches; otherwise NULL */
+    uint64_t n_opened_rows;          /* number of rows read one by one since the source was opened or restarted */
+    size_t n_filled;                 /* number of slots that the source's next() fills */
     uint64_t row_price;
-    uint64_t spent;       /* on reading the table so far */
-    uint64_t whole_price; /* of reading it by step->whole; 0: nobody has asked */
-    uint64_t whole_rows;  /* on that path */
-    uint64_t table_rows;  /* known with whole_price */
-    bool scans_often;     /* it was expected to be asked several times, and has no better path than a scan */
-    uint64_t n_ends;      /* times that its source was read to the end */
+    uint64_t spent;       /* total cost of reading the table so far */
+    uint64_t whole_price; /* cost of reading the table by step->fixed_path; 0 until it is computed */
+    uint64_t whole_rows;  /* estimated number of rows on step->fixed_path */
+    uint64_t table_rows;  /* estimated number of rows in the table; computed with fixed_path_cost */
+    bool scans_often;     /* the step is expected to run several times, and its only access path is a full scan */
+    uint64_t n_ends;      /* number of times that the source was read to the end */
     bool cannot_keep;
     struct kl_kept kept;
-    struct kl_query_order query; /* of step->query */
-    /* for the outer row at hand */
+    struct kl_query_order query; /* join order of step->query */
+    /* State for the current outer row. */
     const struct kl_kept_row *next_kept;
     uint64_t hash;
     bool from_source, has_match, has_ended;
@@ -79,38 +84,44 @@ struct kl_query_run_state;
 struct kl_joins {
     const struct kl_plan *plan;
     struct kl_opener *opener;
-    bool is_timed;                       /* stats.ns is wanted */
-    struct kl_arena arena;               /* of what follows */
-    struct kl_step_run **steps;          /* by number; NULL: it has not run */
-    struct kl_query_run_state **answers; /* of subqueries, likewise */
-    struct kl_expr_set *sets;            /* for kl_eval.sets */
+    bool is_timed;              /* whether to measure stats.ns */
+    struct kl_arena arena;      /* holds the per-step and per-subquery state */
+    struct kl_step_run **steps; /* indexed by step number; an element is NULL until that step is used */
+    /* indexed by subquery number; an element is NULL until that subquery is evaluated */
+    struct kl_query_run_state **answers;
+    struct kl_expr_set *sets; /* storage for kl_eval.sets */
 };
-/* charge: who pays for memory, or NULL. After a failure too: kl_joins_deinit, which closes all sources. */
+/* Initializes the state for one execution of a plan. Memory is accounted to `charge`, which may be NULL. The caller
+ * must call kl_joins_deinit even if this function fails. */
 enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct kl_opener *opener,
     struct kl_charge *charge, struct kl_err *err);
+/* Closes all sources and frees the memory of the execution. */
 void kl_joins_deinit(struct kl_joins *j);
-/* kl_select_run over the steps of sel, which is one of the plan's queries; ev->joins and ev->budget are set. It may be
- * called again, for another order of the same query. KL_E_COSTLY: the budget is spent. */
+/* Runs sel, which is one of the plan's queries, with its join steps as the source (see kl_select_run). ev->joins and
+ * ev->budget must be set. Returns KL_E_COSTLY if the budget is exhausted. May be called again with another join order
+ * of the same query. */
 enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err);
 
-/* ---- price.c ---- */
-/* Of one run of a query, for the values in ev. */
+/* ---- cost.c ---- */
+/* The estimated cost of running a query once with the values in ev. */
 struct kl_query_price {
-    const struct kl_select *select; /* the order of steps that it is about */
-    double hoped;                   /* if the rows that LIMIT wants are among the first */
-    double full;                    /* if they are not */
-    double rows;                    /* that come out */
-    double size;                    /* of the largest table in or around it */
+    const struct kl_select *select; /* join order that the estimate applies to */
+    double hoped;                   /* cost if the rows that LIMIT needs are found early */
+    double full;                    /* cost if LIMIT does not end the query early */
+    double rows;                    /* estimated number of result rows */
+    double size;                    /* number of rows in the largest table of this query or an enclosing one */
 };
-/* Among sel and its others: the one with the least `hoped`, and the one with the least `full`. */
+/* Estimates the cost of sel and of its alternative join orders. Stores the order with the lowest best_case cost in
+ * *ret_best, and the order with the lowest worst_case cost in *ret_safe. */
 void kl_joins_price(
     const struct kl_select *sel, struct kl_eval *ev, struct kl_query_price *ret_best, struct kl_query_price *ret_safe);
 
 /* ---- expr_query.c ---- */
-/* Of a node of kind KL_EXPR_KIND_QUERY. */
+/* Evaluates a subquery expression (a node of kind KL_EXPR_KIND_QUERY). */
 enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-/* The values of a set of one column (query->is_set) as values of `type`, ascending and each once, in the arena. */
+/* Returns the distinct values of a single-column IN subquery (query->is_set), cast to `type` and sorted in ascending
+ * order. The array is allocated from `arena`. */
 enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret, struct kl_err *err);
 

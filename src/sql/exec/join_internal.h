@@ -1,4 +1,4 @@
-/* Shared by join.c, step_queries.c, expr_query.c and price.c. */
+/* Internal declarations shared by join.c, step_queries.c, expr_query.c and cost.c. */
 #ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
 #define KL_SQL_EXEC_JOIN_INTERNAL_H
 
@@ -7,52 +7,59 @@
 
 #define KL_STEP_ARENA_BYTES ((size_t)256 << 20)
 
-/* What a subquery has answered last. */
+/* The execution state of a subquery, including its most recent result. */
 struct kl_query_run_state {
     struct kl_query_order order;
     bool is_known;
-    bool has_null;       /* a set: in one of its rows */
-    struct kl_kept kept; /* ANY and ALL without given values: its rows. Else only the arena is used, for the next two */
+    bool has_null; /* for an IN set: whether any of its rows contains a NULL */
+    /* For ANY and ALL without outer parameters, the subquery's rows. Otherwise only its arena is used, to hold `result`
+     * and `args`. */
+    struct kl_kept kept;
     struct kl_val answer;
     struct kl_val args[];
 };
 
-/* A value was wrong for an expression, as opposed to the statement having to stop. */
+/* Returns true if rc means that an expression failed on a particular value, as opposed to the statement having to
+ * stop. */
 static inline bool kl_joins__is_bad_value(enum kl_rc rc) {
     return rc == KL_E_TYPE || rc == KL_E_EXEC || rc == KL_E_INVALID_INPUT;
 }
 
 /* ---- join.c ---- */
-/* kl_select_run over the steps of sel. is_repeated: it may run again in this statement. */
+/* Runs sel with its join steps as the source (see kl_select_run). Set is_repeated if the query may run again in the
+ * same statement. */
 enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err);
 
 /* ---- expr_query.c ---- */
-/* Runs a query inside another one; KL_E_END from the sink says that it has seen enough.
- * given: NULL if it has no such values. */
+/* Runs a nested query. The sink may return KL_E_END to stop the query early, which is not an error. outer_params is
+ * NULL if the query has no outer parameters. */
 typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
 kl_joins__run_fn kl_joins__run_inner;
 
 /* ---- step_queries.c ---- */
-/* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */
+/* Returns the execution state of a step, creating it and fetching its table's costs on first use. Returns NULL if out
+ * of memory. */
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
-/* A sink that only looks at rows. */
+/* Returns a sink with the specified row callback, and with begin and end callbacks that do nothing. */
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
-/* Memory for kept rows is used up: the budget is too, if there is another way. */
+/* Returns the error for running out of memory for materialized rows. If the budget is limited, another execution
+ * strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise returns KL_E_TOO_LARGE. */
 enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
 struct kl_step_queries {
     const struct kl_step *step;
     struct kl_step_run *run;
     struct kl_eval *ev;
-    struct kl_val *own; /* the step's slots in ev->row, which may be overwritten */
+    struct kl_val *own; /* the step's slots within ev->row; they may be overwritten */
     kl_joins__run_fn *run_inner;
 };
-/* Hands the rows of the step's queries to the sink. */
+/* Runs the queries of a step and sends their rows to the sink. */
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);
 
-/* ---- price.c ---- */
-/* How many leading keys of ORDER BY are columns that are known with a row of the step, before `on` is asked. */
+/* ---- cost.c ---- */
+/* Returns the number of leading ORDER BY keys that are plain columns and are available as soon as the step has a row,
+ * before its `on` condition is evaluated. */
 static inline size_t kl_joins__known_keys(const struct kl_select *sel, const struct kl_step *step) {
     size_t n = 0;
     while (!step->left && n < sel->n_order && sel->order[n].expr->kind == KL_EXPR_KIND_SLOT &&
@@ -61,7 +68,7 @@ static inline size_t kl_joins__known_keys(const struct kl_select *sel, const str
     }
     return n;
 }
-/* Of reading the step's table by step->whole. */
+/* Returns the cost of reading the step's table by step->fixed_path, and caches it in `run`. */
 uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
 
 #endif

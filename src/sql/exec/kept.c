@@ -1,4 +1,4 @@
-/* Kept rows: see kept.h. */
+/* Materialized rows with a hash index. See materialized.h. */
 #include "sql/exec/kept.h"
 
 #define KEPT_BYTES ((size_t)128 << 20)
@@ -43,7 +43,8 @@ bool kl_kept_index(struct kl_kept *k) {
         return false;
     }
     struct kl_kept_row *newest = NULL, *row, *next;
-    for (row = k->first; row != NULL; row = next) { /* turned round twice, so that each bucket keeps their order */
+    for (row = k->first; row != NULL; row = next) {
+        /* Reverse the list first, so that prepending to the buckets restores the insertion order. */
         next = row->next;
         row->next = newest;
         newest = row;

@@ -1,12 +1,12 @@
-/* Kept rows: copies, in the order in which they came, found again by a hash of their keys. A step that is asked again
- * and again has them, and so has the subquery of an IN. One thread. */
+/* Materialized rows: copies of rows in insertion order, with an optional hash index on their keys. Used for join steps
+ * that run many times and for IN subqueries. Not thread-safe. */
 #ifndef KL_SQL_EXEC_KEPT_H
 #define KL_SQL_EXEC_KEPT_H
 
 #include "types/types.h"
 
 struct kl_kept_row {
-    struct kl_kept_row *next; /* in the order of arrival; once there is an index, of the same bucket */
+    struct kl_kept_row *next; /* next row in insertion order or, once the index is built, in the same bucket */
     uint64_t hash;
     struct kl_val vals[];
 };
@@ -14,25 +14,29 @@ struct kl_kept {
     struct kl_arena arena;
     struct kl_kept_row *first, *last;
     size_t n;
-    struct kl_kept_row **buckets; /* NULL: there is no index */
-    size_t n_buckets;             /* a power of two */
-    size_t n_used;                /* buckets that have rows */
+    struct kl_kept_row **buckets; /* hash buckets, or NULL until the index is built */
+    size_t n_buckets;             /* always a power of two */
+    size_t n_used;                /* number of non-empty buckets */
 };
-/* Takes no memory yet. charge: who pays, or NULL. */
+/* Initializes an empty collection without allocating. Memory is accounted to `charge`, which may be NULL. */
 void kl_kept_init(struct kl_kept *k, struct kl_charge *charge);
+/* Frees all rows and the index. */
 void kl_kept_deinit(struct kl_kept *k);
+/* Removes all rows and the index, so that the collection can be filled again. */
 void kl_kept_clear(struct kl_kept *k);
-/* Before the index is made. False, like the next: memory is used up. */
+/* Appends a deep copy of a row of n values. Must be called before the index is built. Returns false if out of
+ * memory. */
 bool kl_kept_add(struct kl_kept *k, const struct kl_val *vals, size_t n, uint64_t hash);
+/* Builds the hash index. Rows keep their insertion order within each bucket. Returns false if out of memory. */
 bool kl_kept_index(struct kl_kept *k);
 
-/* Where rows with this hash begin. Others may be among them. */
+/* Returns the head of a list that contains all rows with this hash, and possibly other rows. */
 static inline const struct kl_kept_row *kl_kept_find(const struct kl_kept *k, uint64_t hash) {
     return k->buckets != NULL ? k->buckets[hash & (k->n_buckets - 1)] : k->first;
 }
-/* The hash of a key, one value after the other, from 0. */
+/* Adds one value to the hash of a multi-column key, and returns the new hash. Pass 0 as so_far for the first value. */
 static inline uint64_t kl_kept_hash(uint64_t so_far, const struct kl_val *v) { return so_far * 31 + kl_val_hash(v); }
-/* Whether equal values of the two types have one hash. */
+/* Returns true if equal values of the two types always have the same hash. */
 bool kl_kept_hash_alike(struct kl_type a, struct kl_type b);
 
 #endif

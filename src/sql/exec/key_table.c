@@ -1,11 +1,12 @@
-/* Open addressing with linear probing, at most half full. An entry is its keys, then the caller's bytes. */
+/* A hash table with open addressing and linear probing, which is at most half full. An entry consists of its key values
+ * followed by the caller's data. */
 #include "sql/exec/key_table.h"
 
 #define FIRST_BUCKETS 16
 
 struct kl_key_bucket {
     uint64_t hash;
-    struct kl_val *keys; /* NULL: the bucket is free */
+    struct kl_val *keys; /* the entry, or NULL if the bucket is empty */
 };
 
 static bool is_whole(const struct kl_val *v) {
@@ -36,6 +37,8 @@ bool kl_keys_equal(const struct kl_val *a, const struct kl_val *b, size_t n) {
     return true;
 }
 
+/* Allocates the first buckets, or quadruples their number and rehashes the entries. Returns false if the arena is
+ * full. */
 static bool grow(struct kl_key_table *t) {
     size_t n = t->n_buckets > 0 ? t->n_buckets * 4 : FIRST_BUCKETS;
     struct kl_key_bucket *buckets = KL_ARENA_ARRAY(t->arena, struct kl_key_bucket, n);

@@ -1,16 +1,16 @@
-/* The order of rows by keys: comparing two, and sorting many.
+/* Compares and sorts rows by their sort keys.
  *
- * Sorting goes key by key. Each value becomes a number of the same order, the numbers are sorted byte by byte (a radix
- * sort), and each run of equal ones is then sorted by the next key. A text gives seven bytes at a time. Values that
- * have no such number are compared. */
+ * The sort handles one key at a time. Each value is mapped to an order-preserving integer, the integers are
+ * radix-sorted, and each run of equal integers is then sorted by the next key. Strings are consumed seven bytes at a
+ * time. Values that have no such integer fall back to a comparison sort. */
 #include "sql/exec/rows.h"
 
 #include <math.h>
 #include <stdlib.h>
 
-#define FEW_ROWS 48   /* are sorted by insertion */
-#define TEXT_BYTES 7  /* in a number; its last byte says how many the text has left, and 8 for more */
-#define MOST_DEPTH 16 /* numbers of one row; what is still equal then is compared */
+#define FEW_ROWS 48   /* lists of up to this many rows use insertion sort */
+#define TEXT_BYTES 7  /* string bytes per integer; the low byte holds the remaining length, or 8 if more follows */
+#define MOST_DEPTH 16 /* maximum number of radix passes per row; remaining ties use a comparison sort */
 #define SIGN ((uint64_t)1 << 63)
 
 int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
@@ -18,7 +18,7 @@ int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl
         const struct kl_order_key *k = &order[i];
         int c;
         if (a[i].null || b[i].null) {
-            c = (int)b[i].null - (int)a[i].null; /* as if NULL came first */
+            c = (int)b[i].null - (int)a[i].null; /* the result for NULLS FIRST */
             c = k->nulls_first ? c : -c;
         } else if (a[i].type == b[i].type && (kl_type_is_integer(a[i].type) || kl_type_is_temporal(a[i].type))) {
             c = (a[i].i > b[i].i) - (a[i].i < b[i].i);
@@ -39,15 +39,15 @@ int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl
 struct sorting {
     const struct kl_order_key *order;
     size_t n_keys;
-    struct kl_order_item *spare; /* room for all items */
+    struct kl_order_item *spare; /* scratch array with space for all items */
 };
-/* What the items at hand are sorted by. All before it is equal. */
+/* The key, or part of a string key, that a radix pass sorts by. The items are equal in everything before it. */
 struct level {
-    size_t key, offset; /* offset: into a text */
+    size_t key, offset; /* index of the sort key, and byte offset within a string key */
     unsigned depth;
 };
 
-/* ---- by comparing ---- */
+/* ---- comparison sort ---- */
 
 static int compare_items(const void *left, const void *right, void *ctx) {
     const struct sorting *s = ctx;
@@ -63,7 +63,7 @@ static void sort_by_comparing(struct sorting *s, struct kl_order_item *items, si
     qsort_r(items, n, sizeof(*items), compare_items, s);
 }
 
-/* ---- by numbers ---- */
+/* ---- radix sort ---- */
 
 static bool has_bytes(uint8_t type) { return kl_type_is_varlen(type) || type == KL_T_UUID; }
 
@@ -76,14 +76,15 @@ static uint64_t text_number(const struct kl_val *v, size_t offset) {
     return number;
 }
 
-/* NaN is above all, and both zeros are equal. */
+/* Maps a double to an order-preserving integer. NaN sorts last, and -0 equals +0. */
 static uint64_t float_number(double d) {
     uint64_t bits;
     memcpy(&bits, &d, sizeof(bits));
     return isnan(d) ? UINT64_MAX : d < 0 ? ~bits : bits | SIGN;
 }
 
-/* False: v has no number that could be compared with that of `like`. */
+/* Maps v to an order-preserving integer. Returns false if it has none that is comparable with the integer for
+ * `like`. */
 static bool number_of(const struct kl_val *v, const struct kl_val *like, size_t offset, uint64_t *ret) {
     bool has = v->type == like->type;
     if (kl_type_is_integer(v->type) || kl_type_is_temporal(v->type)) {
@@ -112,7 +113,8 @@ static void insertion_sort(struct kl_order_item *items, size_t n) {
     }
 }
 
-/* From the last byte to the first; those that are the same in all numbers are passed over. */
+/* Sorts the items by number, from the least significant byte to the most. Bytes that are equal in all items are
+ * skipped. */
 static void radix_sort(struct kl_order_item *items, size_t n, struct kl_order_item *spare) {
     struct kl_order_item *from = items, *to = spare;
     uint64_t differing = 0;
@@ -141,7 +143,8 @@ static void radix_sort(struct kl_order_item *items, size_t n, struct kl_order_it
     }
 }
 
-/* Moves the items whose key is NULL to their end of the list. Returns how many they are. */
+/* Moves the items whose key is NULL to the front or back of the list, as the key's NULL order requires. Returns their
+ * number. */
 static size_t part_nulls(const struct sorting *s, size_t key, struct kl_order_item *items, size_t n) {
     bool nulls_first = s->order[key].nulls_first;
     size_t n_front = 0, n_back = 0;
@@ -152,6 +155,7 @@ static size_t part_nulls(const struct sorting *s, size_t key, struct kl_order_it
     return nulls_first ? n_front : n_back;
 }
 
+/* Sorts the items by one key or string chunk, then recursively sorts each run of ties by the next one. */
 static void sort_level(struct sorting *s, struct level at, struct kl_order_item *items, size_t n) {
     if (n < 2 || at.key == s->n_keys) {
         return;

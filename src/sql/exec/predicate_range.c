@@ -1,18 +1,19 @@
-/* Predicate ranges of one execution: the expressions of the plan's ranges, evaluated with
- * its own values and cast to the column's type, so that a row's value is compared with them as it is. */
+/* Evaluates predicate ranges for one execution. The range's expressions are evaluated with the execution's values and
+ * cast to the column's type, so that row values can be compared with them directly. */
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
 struct work {
-    struct kl_type type; /* of the column */
+    struct kl_type type; /* type of the range's column */
     struct kl_eval *ev;
     struct kl_range_values *ret;
     struct kl_err *err;
 };
 
-/* KL_E_NOT_FOUND: no value of the column compares equal. ret_exact: nothing was rounded. */
+/* Evaluates e and casts it to the column's type. Returns KL_E_NOT_FOUND if the cast fails, which means that no value of
+ * the column equals it. Sets *ret_exact to whether the cast preserved the value. */
 static enum kl_rc column_value(struct work *w, const struct kl_expr *e, struct kl_val *ret, bool *ret_exact) {
     struct kl_val v;
     KL_TRY(kl_expr_eval(e, w->ev, &v, w->err));
@@ -41,6 +42,7 @@ static void sort_unique(struct kl_range_values *v) {
     v->n_in = n;
 }
 
+/* Evaluates the range's list into distinct, ascending values. NULLs and values that cannot be cast are dropped. */
 static enum kl_rc one_of(struct work *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     bool exact;
@@ -63,8 +65,8 @@ static enum kl_rc one_of(struct work *w, const struct kl_predicate_range *d) {
     return KL_OK;
 }
 
-/* A bound that has no value in the column's type is none: it may lie on either side. One that was
- * rounded is itself let in. */
+/* Evaluates one bound of the range. A bound that cannot be cast to the column's type is dropped, because it could be on
+ * either side of the column's values. A bound that was rounded becomes inclusive. */
 static enum kl_rc bound(struct work *w, const struct kl_expr *e, bool excl, struct kl_val *ret, bool *ret_excl) {
     bool exact = false;
     *ret = kl_val_null(w->type.id);
@@ -81,6 +83,8 @@ static enum kl_rc bound(struct work *w, const struct kl_expr *e, bool excl, stru
     return rc;
 }
 
+/* Evaluates the range as a list, the loaded set of a policy subquery, or a pair of bounds. Sets the result's column to
+ * -1 if nothing restricts it. */
 static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     if (d->n_in > 0) {
@@ -103,8 +107,8 @@ static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
     return KL_OK;
 }
 
-/* A value that cannot be evaluated leaves the column open: the filter fails in the same way on the first
- * row that it sees, and that is what the caller is told. */
+/* Leaves the column unrestricted if a value cannot be evaluated. The filter then fails in the same manner on its first
+ * row, and that error is reported to the client. */
 enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev,
     struct kl_range_values *ret, struct kl_err *err) {
     *ret = (struct kl_range_values){.col = d->col, .null = d->null};

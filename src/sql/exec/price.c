@@ -1,62 +1,67 @@
-/* What a query is likely to cost (enum kl_price), before it runs.
+/* Estimates the cost of a query (in the units of enum kl_cost) before it runs.
  *
- * Rows that a step finds by the statement's own values are counted in its index. What depends on outer rows is guessed:
- * one row by a unique key, and by any other equality as many as there are for each row of the tables before it, as if
- * it were a foreign key. Where much is at stake, conditions that no index decides are tried on a sample of the rows,
- * and the rows that the first values of a list lead to are counted.
- * A guess may be far off; the budget limits what that costs. */
+ * Rows that a step finds by the statement's own values are counted in its index. Row counts that depend on outer rows
+ * are guessed: a unique key matches one row, and any other equality is treated as a foreign key, so the table's rows
+ * are spread evenly over the outer rows. For expensive queries, conditions that no index covers are tested on a sample
+ * of rows, and the rows that match the first values of a list are counted.
+ *
+ * An estimate may be far off, but the budget limits the cost of a bad choice. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/stages.h"
 
 #include <math.h>
 
-#define SHARE 0.25     /* of rows that pass a condition about which nothing is known */
-#define KEEP_PRICE 2.0 /* a row, beside reading it */
-#define SORT_PRICE 1.0 /* a row that is sorted or grouped */
+#define SHARE 0.25     /* assumed fraction of rows that pass a condition of unknown selectivity */
+#define KEEP_PRICE 2.0 /* cost of materializing a row, in addition to reading it */
+#define SORT_PRICE 1.0 /* cost of sorting or grouping one row */
 #define OFTEN 4
-#define UNCOUNTED 100u /* rows that a path has at least, if they were not counted */
-#define MOST 1e15      /* so that products stay numbers */
-#define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
-#define ARRAY_ROWS 10  /* that a function in FROM is taken to give */
-#define LIST_AMONG 200 /* values, of which a list is taken to name some */
+#define UNCOUNTED 100u /* minimum row estimate for an access path whose rows were not counted */
+#define MOST 1e15      /* upper limit of estimates, which keeps their products finite */
+#define VISITS 1000    /* maximum number of join orders to examine, because they multiply in nested queries */
+#define ARRAY_ROWS 10  /* assumed number of rows from a function in FROM */
+#define LIST_AMONG 200 /* assumed number of distinct values from which a list is drawn */
 
-#define SAMPLE_FROM 1500 /* a price that is worth looking at rows for */
-#define SAMPLE_ROWS 100  /* from each end of a path, at most */
-#define SAMPLE_HITS 5    /* that pass, after which their share is known well enough */
+#define SAMPLE_FROM 1500 /* estimated cost above which sampling rows is worthwhile */
+#define SAMPLE_ROWS 100  /* maximum number of rows to sample from each end of an access path */
+#define SAMPLE_HITS 5    /* sampling stops after this many matches, which is enough to estimate selectivity */
 #define SAMPLES 4
-#define LIST_SAMPLE 8  /* values whose rows are counted */
-#define LIST_MOST 1000 /* values, after which a list is not followed to its end */
+#define LIST_SAMPLE 8  /* number of list values whose matching rows are counted */
+#define LIST_MOST 1000 /* maximum number of list values to read for an estimate */
 
 struct pricing {
     struct kl_eval *ev;
     unsigned visits;
     bool may_sample;
-    const struct kl_select *query; /* the first order of the one at hand */
-    struct sample {                /* of a relation, which has another step in each order */
+    const struct kl_select *query; /* first join order of the query being estimated; identifies that query */
+    /* Cached sample results per relation, which has a different step in each join order. */
+    struct sample {
         const struct kl_select *query;
         const struct kl_step *step;
         double rows;
     } samples[SAMPLES];
     size_t n_samples;
-    struct list_size { /* likewise, of a list */
+    /* Cached size estimates per list, also shared by all join orders. */
+    struct list_size {
         const struct kl_select *query;
         const struct kl_step *step;
-        double rows, among; /* its values are some among so many, each with as many rows of the next table */
+        /* Number of values in the list, and estimated number of distinct values in the joined table, which are assumed
+         * to have equally many rows each. */
+        double rows, among;
     } lists[SAMPLES];
     size_t n_lists;
 };
 
-/* How a query is run. */
+/* Describes how often, and in which context, a query runs. */
 struct runs {
     double times;
-    double outer_rows; /* of the largest table around it */
-    bool has_values;   /* ev->given are its own */
-    bool first_only;   /* EXISTS */
+    double outer_rows; /* number of rows in the largest table of the enclosing loops */
+    bool has_values;   /* whether ev->outer_params holds this query's actual values */
+    bool first_only;   /* only the first row is needed, as for EXISTS */
 };
 
-/* ---- one table ---- */
+/* ---- cost of reading a table ---- */
 
-/* Rows on a path, whose values are in ev. */
+/* Counts or estimates the rows on an access path, using the values in ev. */
 static uint64_t count_path(
     const struct kl_step *step, const struct kl_step_run *run, const struct kl_access_path *path, struct kl_eval *ev) {
     struct kl_opener *opener = ev->joins->opener;
@@ -90,10 +95,10 @@ uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *r
     return run->whole_price;
 }
 
-/* ---- samples ---- */
+/* ---- sampling ---- */
 
-/* Of the first rows on the path, the share that meets the step's fixed conditions. KL_E_END: there are no others, and
- * *ret is their number. */
+/* Samples the first rows of an access path, and stores the fraction that satisfies the step's fixed conditions in *ret.
+ * Returns KL_E_END if the sample covered the whole path; *ret is then the number of matching rows. */
 static enum kl_rc sample_end(
     const struct kl_step *step, const struct kl_access_path *path, const struct kl_eval *outer, double *ret) {
     struct kl_opener *opener = outer->joins->opener;
@@ -118,7 +123,8 @@ static enum kl_rc sample_end(
     return rc;
 }
 
-/* Among the `rows` of a path. Both ends are looked at, since old rows differ from new ones. Negative: not known. */
+/* Estimates how many of the `rows` rows on a path satisfy the step's fixed conditions, or returns -1 if sampling fails.
+ * Both ends are sampled, because old rows often differ from new ones. */
 static double sample_path(const struct kl_step *step, struct kl_access_path path, double rows, struct kl_eval *ev) {
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     double first = 0, last = 0;
@@ -132,7 +138,8 @@ static double sample_path(const struct kl_step *step, struct kl_access_path path
     return rc == KL_E_END ? first : rc == KL_OK ? rows * (first + last) / 2 : -1;
 }
 
-/* Rows of the table that meet the step's fixed conditions; negative: not known. path: by those alone, with `rows`. */
+/* Estimates by sampling how many rows of the table satisfy the step's fixed conditions, or returns -1 if that is
+ * unknown. `path` must use only those conditions, and has `rows` rows. */
 static double sample_step(struct pricing *p, const struct kl_step *step, const struct kl_step_run *run,
     const struct kl_access_path *path, double rows) {
     for (const struct sample *s = p->samples; s < p->samples + p->n_samples; s++) {
@@ -141,10 +148,12 @@ static double sample_step(struct pricing *p, const struct kl_step *step, const s
         }
     }
     bool is_short = rows <= SAMPLE_ROWS, narrows = rows < (double)run->table_rows;
-    /* A guard may pass over any number of rows, and a wide range be read by a scan, which has others. */
+    /* Sampling is unreliable under a policy filter, which may skip any number of rows, and for a wide range, which may
+     * be read by a scan that also returns other rows. */
     bool is_fair = is_short || ((step->guard == NULL || path->in_set != NULL) &&
                                    (!narrows || rows < (double)run->table_rows * SHARE));
-    bool is_cheap = !run->prices.is_copied && !run->prices.in_files; /* the statement may never need those files */
+    /* the statement itself may never need the segments */
+    bool is_cheap = !run->prices.is_copied && !run->prices.in_files;
     if (!p->may_sample || p->n_samples == SAMPLES || !is_fair || !is_cheap || step->fixed == NULL ||
         step->fixed->flags & (KL_EXPR_GIVEN | KL_EXPR_QUERY | KL_EXPR_VOLATILE) || path->exact || path->pk != NULL ||
         path->search != NULL || path->nearest != NULL || path->n_ends > 0) {
@@ -159,14 +168,15 @@ static double sample_step(struct pricing *p, const struct kl_step *step, const s
 
 struct list_count {
     struct kl_sink sink;
-    const struct kl_step *list; /* a first step, with a table after it */
-    struct kl_eval ev;          /* has the list's row */
+    const struct kl_step *list; /* the list, which is the first step and is followed by a table step */
+    struct kl_eval ev;          /* evaluation context whose row holds the current list row */
     struct kl_val *row;
-    double uncounted; /* rows of a value that has too many for counting */
+    double uncounted; /* row estimate for a value that has too many rows to count */
     double n, found;
 };
 
-/* The query of a list has no steps, and one row. */
+/* Evaluates the query of a list, which has no steps and returns one row. Returns KL_E_DECLINED if it contains a
+ * subquery. */
 static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *given, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
     struct kl_eval ev = *outer;
@@ -179,6 +189,7 @@ static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_
     return sink->row(sink, vals, err);
 }
 
+/* Counts one value of the list and, for the first LIST_SAMPLE values, the table rows that match it. */
 static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct list_count *c = KL_CONTAINER_OF(sink, struct list_count, sink);
     const struct kl_step *table = c->list + 1;
@@ -204,8 +215,9 @@ static const struct list_size *find_list(const struct pricing *p, const struct k
     return NULL;
 }
 
-/* For an order that begins with a list, by whose values an index finds the rows of a table. All orders of the query are
- * priced by the result: a walk over that table meets the list as seldom as the list has few of its rows. */
+/* Measures the list at the start of a join order, if its values are looked up in an index of the next table. The result
+ * is used for all join orders of the query: the fewer rows of the table the list matches, the longer a scan of that
+ * table takes to find matches. */
 static void count_list(struct pricing *p, const struct kl_select *sel) {
     const struct kl_step *list = sel->steps;
     if (sel->n_steps < 2 || list->list == NULL || list->n_given > 0 || p->n_lists == SAMPLES || find_list(p, list)) {
@@ -237,18 +249,18 @@ static void count_list(struct pricing *p, const struct kl_select *sel) {
     }
 }
 
-/* ---- one step ---- */
+/* ---- cost of one step ---- */
 
 struct step_price {
-    double price; /* of all the times that it is asked */
-    double rows;  /* that pass, each time */
-    double read;  /* that `on` is asked about, each time */
-    double size;  /* of its table or query */
+    double price; /* total cost of all executions of the step */
+    double rows;  /* rows that pass the step, per execution */
+    double read;  /* rows on which `on` is evaluated, per execution */
+    double size;  /* number of rows in the step's table or query */
 };
 
 static struct kl_query_price price_best(struct pricing *p, const struct kl_select *sel, struct runs runs);
 
-/* Rows that an outer row has among `rows`, by the step's keys. */
+/* Estimates how many of `rows` rows match one outer row by the step's join keys. */
 static double matches(const struct kl_step *step, double rows, double size, double outer_rows) {
     if (step->n_keys == 0) {
         return step->is_tied ? rows * SHARE : rows;
@@ -256,6 +268,7 @@ static double matches(const struct kl_step *step, double rows, double size, doub
     return KL_MAX(size / KL_MAX(outer_rows, 1), 1) * rows / KL_MAX(size, 1);
 }
 
+/* Estimates a table step, using the cheaper of repeating its access path and materializing the table. */
 static struct step_price price_table(struct pricing *p, const struct kl_step *step, struct runs runs) {
     struct kl_step_run *run = kl_joins__step(p->ev->joins, step);
     const struct kl_access_path *path = step->path;
@@ -263,7 +276,7 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
         return (struct step_price){.price = MOST};
     }
     double whole = (double)kl_joins__whole_price(step, run, p->ev), size = (double)run->table_rows;
-    /* `a.x = b.x AND a.x = 5`: the outer row tells nothing that the statement has not. */
+    /* In `a.x = b.x AND a.x = 5`, the join key adds no selectivity to the fixed conditions. */
     bool is_told =
         step->n_keys == 1 && path->n_eq > 0 && step->whole.n_eq >= path->n_eq && step->whole.index_id == path->index_id;
     struct step_price s = {.size = size};
@@ -298,12 +311,13 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
     return s;
 }
 
+/* Estimates a step whose rows come from a query, a set operation, a recursive query or a list. */
 static struct step_price price_query_step(struct pricing *p, const struct kl_step *step, struct runs runs) {
     bool once = kl_step_runs_once(step);
     const struct runs inner = {.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows};
     struct kl_query_price q = price_best(p, step->query, inner);
     for (size_t i = 0; i < step->n_more; i++) {
-        /* How far a recursion goes, only running it tells: it is taken to be about rows of one table. */
+        /* The depth of a recursive query is unknown until it runs, so assume that it walks the rows of one table. */
         const struct runs each_row = {.times = inner.times * q.rows, .outer_rows = KL_MAX(q.size, LIST_AMONG)};
         struct kl_query_price more = price_best(p, step->more[i], step->is_recursive ? each_row : inner);
         q.hoped += more.hoped;
@@ -320,15 +334,16 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
     }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
     struct step_price s = {.rows = once ? matches(step, rows, among, runs.outer_rows) : rows};
-    s.size = step->list != NULL ? among : KL_MAX(q.rows, q.size); /* its rows are some of these */
+    s.size = step->list != NULL ? among : KL_MAX(q.rows, q.size); /* size of the domain that the rows come from */
     s.read = once && step->n_keys > 0 ? s.rows : q.rows;
     s.price = q.hoped + (once ? q.rows * KEEP_PRICE : 0) + runs.times * (1 + s.read);
     return s;
 }
 
-/* ---- one query ---- */
+/* ---- cost of one query ---- */
 
-/* Of the subqueries in an expression that is evaluated so many times. *once: what is paid however soon LIMIT ends. */
+/* Returns the cost of the subqueries in an expression that is evaluated `times` times. Costs that are incurred even if
+ * LIMIT ends the query early are added to *once instead. */
 static double price_expr(struct pricing *p, const struct kl_expr *e, double times, double outer_rows, double *once) {
     double price = 0;
     if (e == NULL || !(e->flags & KL_EXPR_QUERY)) {
@@ -358,7 +373,7 @@ static double count_of(struct pricing *p, const struct kl_expr *e, double otherw
     return known ? (double)v.i : otherwise;
 }
 
-/* count(*), min() or max() without the rows. */
+/* Returns true if an index can compute the query's count(*), min() or max() without reading all rows. */
 static bool is_answered_by_index(const struct kl_select *sel, const struct kl_step *step) {
     bool counts = step->table != NULL && step->path->exact && sel->n_aggs > 0 && sel->stages == NULL;
     for (size_t i = 0; i < sel->n_aggs; i++) {
@@ -367,7 +382,7 @@ static bool is_answered_by_index(const struct kl_select *sel, const struct kl_st
     return counts || (step->table != NULL && step->path->n_ends > 0);
 }
 
-/* Of all its runs together, but `rows` of one. */
+/* Estimates one join order. The costs are totals over all runs, but `rows` is per run. */
 static struct kl_query_price price_order(struct pricing *p, const struct kl_select *sel, struct runs runs) {
     double price = runs.times, once = 0, rows = 1, first_rows = 1;
     double limit = runs.first_only ? 1 : count_of(p, sel->limit, MOST), wanted = limit + count_of(p, sel->offset, 0);
@@ -385,7 +400,7 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
         *(step->query != NULL && kl_step_runs_once(step) && at.times <= 1 ? &once : &price) += s.price;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
         if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
-            /* Of rows in no order, so many are among the first when they come. */
+            /* For input in random order, this fraction of the rows is among the top rows at the time of arrival. */
             double share = wanted * (1 + log(rows * s.rows / KL_MAX(wanted, 1))) / (rows * s.rows);
             s.read *= share;
             s.rows *= share;
@@ -401,7 +416,7 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
     bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
     price += gathers ? runs.times * rows * SORT_PRICE : 0;
     double out = sel->stages != NULL ? KL_MAX(rows * SHARE, 1) : sel->n_aggs > 0 ? 1 : rows;
-    /* Groups that come in the order of the first step are done one by one. */
+    /* If the first step delivers rows in group order, groups are emitted one at a time. */
     bool groups_flow = sel->stages != NULL && sel->stages->grouped && sel->stages->n_windows == 0 &&
                        (sel->n_order == 0 ? sel->n_order_asked : sel->n_presorted) > 0;
     out = groups_flow && sel->n_steps > 1 ? KL_MIN(rows, first_rows) : out;

@@ -1,4 +1,5 @@
-/* Reads as data: where a row lies, how a LIMIT cuts them, how they are merged and compared. See reads.h. */
+/* Operations on recorded reads: locating a row, narrowing reads by a LIMIT, and merging and comparing them. See
+ * reads.h. */
 #include "sql/exec/reads.h"
 
 #include "sql/expr/node.h"
@@ -6,15 +7,17 @@
 
 #include <stdlib.h>
 
-#define SHAPES_MAX 8 /* past it, a table is read as a whole: each costs the writer a lookup for every changed row */
+/* The maximum number of column sets per table; beyond that, the whole table counts as read. Each one costs the writer
+ * thread a lookup for every changed row. */
+#define SHAPES_MAX 8
 
-/* ---- values as numbers ---- */
+/* ---- order-preserving encoding of values ---- */
 
 static uint64_t order_of_double(double d) {
     uint64_t bits;
-    d = d == 0 ? 0 : d; /* no negative zero */
+    d = d == 0 ? 0 : d; /* normalize -0 to +0 */
     memcpy(&bits, &d, sizeof(bits));
-    if (d != d) { /* above everything */
+    if (d != d) { /* NaN sorts after all other values. */
         return UINT64_MAX;
     }
     return bits >> 63 ? ~bits : bits | 1ull << 63;
@@ -37,7 +40,7 @@ uint64_t kl_value_order(const struct kl_val *v) {
         return order_of_double(v->d);
     case KL_REPR_DECIMAL:
         return order_of_double(kl_dec_to_double(kl_val_dec(v), v->scale));
-    case KL_REPR_TEXT: /* the first eight bytes */
+    case KL_REPR_TEXT: /* strings are ordered by their first eight bytes */
     case KL_REPR_BYTES:
     case KL_REPR_UUID:
         for (uint32_t i = 0; i < 8; i++) {
@@ -67,7 +70,7 @@ void kl_reads_locate(
                                                : kl_value_order(&vals[s->range_col]);
 }
 
-/* ---- reads ---- */
+/* ---- comparing reads ---- */
 
 struct kl_read kl_reads_whole(uint32_t table) {
     return (struct kl_read){.shape = {.table = table, .range_col = KL_READ_NO_RANGE}, .hi = UINT64_MAX};
@@ -109,8 +112,8 @@ bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b
 
 /* ---- LIMIT ---- */
 
-/* The step and the column that a slot of the query's row comes from. False: rows of that step matter wherever they
- * stand in the order, as one that is left out would come back as NULLs. */
+/* Finds the step and the column that a slot of the query's row comes from. Returns false if that step's reads cannot be
+ * narrowed: it reads no table, or it is a LEFT JOIN, where a missing row reappears as NULLs wherever it sorted. */
 static bool find_column(const struct kl_select *sel, size_t slot, int *ret_step, int16_t *ret_col) {
     if (sel->n_steps == 0) {
         *ret_step = 0;
@@ -134,11 +137,13 @@ void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *se
     if (last->null || !find_column(sel, k->expr->index, &step, &col) || (col < 0 && col != KL_COL_SEQ)) {
         return;
     }
-    if (!k->descending && k->nulls_first && kl_expr_nullable(k->expr)) { /* NULLs lie at the other end */
+    if (!k->descending && k->nulls_first && kl_expr_nullable(k->expr)) {
+        /* NULLs sort first here but are encoded last, so a single range cannot cover the result. */
         return;
     }
     uint64_t at = kl_value_order(last), lo = k->descending ? at : 0, hi = k->descending ? UINT64_MAX : at;
-    for (size_t i = sel->n_steps > 0 ? mark : 0; i < r->n; i++) { /* the only table was noted before the run */
+    for (size_t i = sel->n_steps > 0 ? mark : 0; i < r->n; i++) {
+        /* Without steps, the only table was recorded before the run started, so start at 0. */
         struct kl_read *x = &r->all[i];
         if (x->step == step) {
             x->lo = x->shape.range_col == col ? KL_MAX(x->lo, lo) : lo;
@@ -148,11 +153,12 @@ void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *se
     }
 }
 
-/* ---- after the run ---- */
+/* ---- merging after the run ---- */
 
 static int compare_for_qsort(const void *a, const void *b) { return kl_reads_cmp(a, b); }
 
-/* The sorted reads of one table, written to `to`, which does not lie behind them. Returns how many. */
+/* Merges the sorted reads of one table into `to`, which may overlap them but must not start after `from`. Returns the
+ * number of merged reads. */
 static size_t merge_reads(const struct kl_read *from, size_t n, struct kl_read *to) {
     uint32_t table = from->shape.table;
     size_t kept = 0, n_shapes = 0;

@@ -1,70 +1,82 @@
-/* The rows on which the result of a run depends, so that a live query runs again only when one of them changes
+/* Tracks the rows on which a query's result depends, so that a live query runs again only when one of them changes
  * (docs/adr/070).
  *
- * A *read* describes rows by their values: some columns are equal to something, and one more lies in a range. It comes
- * from the conditions that a table is asked with, and from the last row that a LIMIT let through. So it is the same
- * whichever index, scan or executor finds the rows, and it covers rows that do not exist yet.
+ * A *read* describes a set of rows by value: some columns equal specific values, and one more column lies in a range.
+ * It is derived from the query's conditions on a table and from the last row within a LIMIT. A read is therefore
+ * independent of the index, scan or executor that finds the rows, and it also covers rows that do not exist yet.
  *
- * Values are kept as hashes and as numbers in their order. A read may therefore hold too many rows, never too few.
+ * Values are stored as hashes and as order-preserving integers, so a read may cover too many rows, but never too few.
  *
- * One thread notes them. Finished reads are plain data. */
+ * A single thread records the reads. After kl_reads_finish, they are plain data. */
 #ifndef KL_SQL_EXEC_READS_H
 #define KL_SQL_EXEC_READS_H
 
 #include "sql/exec/exec.h"
 
-#define KL_READS_MAX 1024 /* of one table; past it, that is read as a whole */
+#define KL_READS_MAX 1024 /* maximum reads per table; beyond that, the whole table counts as read */
 #define KL_READ_COLS_MAX 4
 #define KL_READ_NO_RANGE INT16_MIN
 #define KL_READ_NO_STEP (-1)
 
-/* The columns that a read looks at. Without any it is the whole partition. Compared as bytes. */
+/* The columns that a read constrains. A read without columns covers the whole partition. The struct is compared with
+ * memcmp. */
 struct kl_read_shape {
     uint32_t table;
-    uint32_t version; /* of the table, whose columns are meant; 0 without columns */
+    uint32_t version; /* schema version that the column numbers refer to; 0 if there are no columns */
     uint16_t n_cols;
-    int16_t cols[KL_READ_COLS_MAX]; /* that are equal to something */
-    int16_t range_col;              /* may be KL_COL_SEQ, or KL_READ_NO_RANGE */
+    int16_t cols[KL_READ_COLS_MAX]; /* columns that are constrained by equality */
+    int16_t range_col;              /* column that is constrained by a range, KL_COL_SEQ, or KL_READ_NO_RANGE */
 };
 struct kl_read {
     struct kl_read_shape shape;
-    int step;        /* until they are finished: the number that it was noted with */
-    uint64_t key;    /* a hash of the values of `cols` */
-    uint64_t lo, hi; /* of range_col, by kl_value_order; both are inside */
+    int step;        /* join step that recorded the read; meaningful only before kl_reads_finish */
+    uint64_t key;    /* hash of the values of the equality columns */
+    uint64_t lo, hi; /* inclusive bounds of range_col, encoded by kl_value_order */
 };
+/* Returns a read that covers every row of the table. */
 struct kl_read kl_reads_whole(uint32_t table);
-/* By shape, key, lo and hi: the order of finished reads. */
+/* Compares two reads by columns, key, lo and hi. Finished reads are sorted in this order. */
 int kl_reads_cmp(const struct kl_read *a, const struct kl_read *b);
-/* A row is in a read of this shape that has *ret_key, and *ret_at in its range. vals: by column. */
+/* Computes a row's key hash and range position for a set of columns. A read with these columns covers the row if its
+ * key equals *ret_key and its range contains *ret_at. vals is indexed by column number. */
 void kl_reads_locate(
     const struct kl_read_shape *s, const struct kl_val *vals, int64_t seq, uint64_t *ret_key, uint64_t *ret_at);
-/* A number that orders values of one type as kl_val_cmp does, NULL last; different values may get the same. */
+/* Maps a value to an integer that preserves the order of kl_val_cmp within one type, with NULL last. Different values
+ * may map to the same integer. */
 uint64_t kl_value_order(const struct kl_val *v);
 
-/* ---- noting them; begins as zero ---- */
+/* ---- recording reads (start with a zeroed struct) ---- */
 struct kl_reads {
-    bool clock_lets_in; /* in: rows may meet a condition later that do not now, so bounds by the clock say nothing */
-    bool has_large_set; /* the set of a subquery was too large to be of use: none is asked for any more */
+    /* Input: rows may start to match as time passes, so bounds that depend on the clock must be ignored. */
+    bool clock_lets_in;
+    bool has_large_set; /* a subquery's set was too large to be useful, so no further sets are evaluated */
     struct kl_read *all;
     size_t n, cap;
     struct kl_reads_table *tables;
     size_t n_tables, cap_tables;
 };
+/* Frees the recorded reads. */
 void kl_reads_deinit(struct kl_reads *r);
-/* The result depends on the rows of t that meet the filter ranges of the path, for the values that ev has now. path
- * NULL: on all of them. step: its number, 0 for the only table of a plan, else KL_READ_NO_STEP. ev->reads is set. */
+/* Records in ev->reads, which must be set, that the result depends on the rows of t within the path's filter ranges,
+ * evaluated with the current values in ev. If path is NULL, the result depends on all rows. `step` is the number of the
+ * join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
 void kl_reads_note(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
-/* A query whose first key of ORDER BY is a slot has got as many rows as its LIMIT allows, and `last` is that key of
- * the last one: rows that come after it do not matter. mark: r->n when this run of the query began. */
+/* Narrows the reads of a query that has reached its LIMIT, because rows that sort after the last result row cannot
+ * affect the result. The first ORDER BY key must be a slot, and `last` is its value in that row. `mark` is the value of
+ * r->n when this run of the query started. */
 void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last);
-/* Sorts them and merges those that overlap. A table with too many is read as a whole. */
+/* Sorts the reads and merges overlapping ones. If a table has too many, replaces them with one read of the whole
+ * table. */
 void kl_reads_finish(struct kl_reads *r);
-/* Of finished ones: those of one table; there may be none. */
+/* Returns the finished reads of one table and stores their number in *ret_n. Returns NULL if there are none. */
 const struct kl_read *kl_reads_of(const struct kl_reads *r, uint32_t table, size_t *ret_n);
-/* Whether every row of b is certain to be in a. Both are finished, and of one table. */
+/* Returns true if the reads in a are certain to cover every row that those in b cover. Both arrays must be finished and
+ * belong to the same table. */
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b);
 
-uint64_t kl_reads__add_to_key(uint64_t key, const struct kl_val *v); /* key: 0 before the first value */
+/* Adds a value to a key hash and returns the new hash. Pass 0 as the key for the first value. */
+uint64_t kl_reads__add_to_key(uint64_t key, const struct kl_val *v);
+/* Returns true if the expression calls a function that reads the clock, such as now(). */
 bool kl_sql__reads_clock(const struct kl_expr *e);
 
 #endif

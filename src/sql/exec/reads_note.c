@@ -1,11 +1,11 @@
-/* Makes reads of the conditions that a table is asked with. See reads.h. */
+/* Derives reads from a query's conditions on a table, and records them. See reads.h. */
 #include "sql/exec/join.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 #include "sql/func/func.h"
 
-#define NOTES_MAX 4096 /* of one table, before they are merged; past it, it is read as a whole */
+#define NOTES_MAX 4096 /* maximum unmerged reads per table; beyond that, the whole table counts as read */
 
 struct kl_reads_table {
     uint32_t id;
@@ -22,7 +22,7 @@ bool kl_sql__reads_clock(const struct kl_expr *e) {
 
 static bool is_outer_value(const struct kl_expr *e) { return e->flags & (KL_EXPR_ROW | KL_EXPR_GIVEN); }
 
-/* Outer rows and subqueries may bring the clock along. */
+/* Returns true if e may depend on the clock, either directly or through an outer value or a subquery. */
 static bool may_read_clock(const struct kl_expr *e) {
     return e != NULL && (is_outer_value(e) || e->flags & (KL_EXPR_QUERY | KL_EXPR_SUBQUERY) || kl_sql__reads_clock(e));
 }
@@ -35,7 +35,8 @@ static bool moves_with_clock(const struct kl_predicate_range *d) {
     return moves;
 }
 
-/* Whether a column is equal to a value of the outer row. Lists would be noted again for each such row. */
+/* Returns true if the path equates a column with a value of the outer row. Lists are then ignored, because they would
+ * be recorded again for every outer row. */
 static bool is_tied(const struct kl_access_path *path) {
     for (size_t i = 0; i < path->n_filter_ranges; i++) {
         if (path->filter_ranges[i].n_in == 1 && is_outer_value(path->filter_ranges[i].in[0])) {
@@ -45,7 +46,8 @@ static bool is_tied(const struct kl_access_path *path) {
     return false;
 }
 
-/* False: it says nothing. A failure is left to the query, which meets it too if it needs the value. */
+/* Evaluates a predicate range, and returns false if it restricts nothing. Errors are ignored, because the query raises
+ * them itself if it needs the value. */
 static bool eval_range(
     const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev, struct kl_range_values *ret) {
     const struct kl_set *set;
@@ -61,25 +63,27 @@ static bool eval_range(
             ret->n_in > KL_READS_MAX;
         return !ev->reads->has_large_set;
     }
-    if (d->in_set != NULL && ev->subqueries != NULL) { /* a guard alone may never read its set */
+    if (d->in_set != NULL && ev->subqueries != NULL) {
+        /* Load the set now, because evaluating the policy filter may never do so. */
         ev->reads->has_large_set = kl_subquery_set(ev, d->in_set->index, &set, &ignored) != KL_OK || set->n > NOTES_MAX;
     }
     return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
 }
 
-/* What the conditions on one table say: a read, for each value of the list if there is one. */
+/* The conditions on one table, summarized as a read. If there is a list, it expands to one read per list value. */
 struct note {
     struct kl_read read;
-    struct kl_range_values list; /* n_in 0: none */
-    bool is_closed;              /* its range has two bounds */
+    struct kl_range_values list; /* list of values for one column; n_in is 0 if there is none */
+    bool is_closed;              /* whether the read's range has both bounds */
 };
 
-/* Of several lists the longest is kept, of several ranges the first with two bounds. What is left out only widens. */
+/* Adds one column's range to the pending read. Uses only the longest list, and the first range with two bounds.
+ * Ignoring a condition is safe, because it only widens the read. */
 static void add_range(struct note *x, const struct kl_range_values *v) {
     struct kl_read_shape *s = &x->read.shape;
     const struct kl_val null = kl_val_null(KL_T_NULL);
     if (v->n_in == 1 || v->null == KL_RANGE_NULL) {
-        if (s->n_cols < KL_READ_COLS_MAX - 1) { /* one is left for the list */
+        if (s->n_cols < KL_READ_COLS_MAX - 1) { /* The last column is reserved for the list. */
             s->cols[s->n_cols++] = v->col;
             x->read.key = kl_reads__add_to_key(x->read.key, v->null == KL_RANGE_NULL ? &null : &v->in[0]);
         }
@@ -93,7 +97,7 @@ static void add_range(struct note *x, const struct kl_range_values *v) {
     }
 }
 
-/* False: no row can meet them. */
+/* Adds the path's filter ranges to the pending read. Returns false if no row can satisfy them. */
 static bool add_ranges(
     struct note *x, struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path) {
     bool tied = is_tied(path);
@@ -158,7 +162,7 @@ void kl_reads_note(struct kl_eval *ev, const struct kl_table *t, const struct kl
     }
     x.read.shape.version = t->version;
     x.read.step = path != NULL ? step : KL_READ_NO_STEP;
-    /* Which rows a vector index finds depends on all others. */
+    /* The result of a vector search depends on all rows of the table. */
     if (path == NULL || path->nearest != NULL || add_ranges(&x, ev, t, path)) {
         append_note(ev->reads, &x);
     }

@@ -1,4 +1,4 @@
-/* Shared inside the native executor: the rows that ORDER BY or a scan budget hold back. */
+/* Internal to the native executor: sorting, and buffering of rows for ORDER BY or for a scan with a row limit. */
 #ifndef KL_SQL_EXEC_ROWS_H
 #define KL_SQL_EXEC_ROWS_H
 
@@ -6,48 +6,55 @@
 #include "sql/exec/exec.h"
 
 /* ---- order.c ---- */
-/* Compares the values of n keys of two rows: negative if a comes first. */
+/* Compares two rows by n sort keys. Returns a negative number if a sorts first, zero on a tie, and otherwise a positive
+ * number. */
 int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b);
 struct kl_order_item {
     const struct kl_val *keys;
-    uint64_t number; /* the sort overwrites it */
+    uint64_t number; /* scratch space that the sort overwrites */
 };
-/* Items with equal keys keep their order. */
+/* Sorts the items by their keys. The sort is stable. */
 void kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n);
 
 /* ---- sort.c ---- */
-/* Holds copies of rows of n_keys + n_out values. With keys it orders them, ties in the order of
- * arrival; with a bound it keeps only the first `bound` of that order (a heap with the last of them
- * on top). */
+/* Buffers copies of rows that consist of n_keys sort keys and n_out output values. If there are keys, the rows are
+ * sorted, and ties stay in arrival order. With a bound, only the first `bound` rows in sort order are retained, in a
+ * max-heap. */
 struct kl_sorter {
     const struct kl_order_key *order;
     size_t n_keys, n_out;
-    uint64_t bound; /* rows to keep; UINT64_MAX: all */
+    uint64_t bound; /* maximum number of rows to retain, or UINT64_MAX for all */
     size_t max_bytes, used_bytes;
-    struct kl_sort_row **rows; /* a heap once there are `bound`: the first is the last in order */
+    struct kl_sort_row **rows; /* becomes a max-heap when n reaches `bound`, so that rows[0] sorts last */
     size_t n, cap;
-    bool in_order; /* they came so */
+    bool in_order; /* whether all rows so far have arrived in sorted order */
     uint64_t arrived;
-    struct kl_arena arena; /* has the rows if there is no bound; its charge pays for them in any case */
+    struct kl_arena arena; /* holds the rows if there is no bound; its charge accounts for them in either case */
 };
 struct kl_sort_row {
     uint64_t seq;
-    size_t size;          /* bytes of this allocation */
-    struct kl_val vals[]; /* keys, then outputs; the bytes they borrow follow */
+    size_t size;          /* bytes accounted for this row, including allocation overhead */
+    struct kl_val vals[]; /* sort keys, then output values, followed by the bytes that they borrow */
 };
+/* Initializes a sorter for the ORDER BY keys and output columns of sel. Memory is limited to max_bytes and accounted to
+ * `charge`, which may be NULL. */
 void kl_sorter__init(
     struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes, struct kl_charge *charge);
+/* Frees the sorter's rows. */
 void kl_sorter__deinit(struct kl_sorter *s);
-/* A row with these keys arrives. False: it would not be kept, and its outputs need no evaluating;
- * true: kl_sorter__add is next. */
+/* Counts an arriving row and returns true if the sorter would retain it, in which case the caller must call
+ * kl_sorter__add next. Otherwise the row's outputs need not be evaluated. */
 bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys);
+/* Copies a row into the sorter, evicting the last row if the bound is reached. Returns KL_E_TOO_LARGE if the memory
+ * limit is exceeded. */
 enum kl_rc kl_sorter__add(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err);
-/* It is full, and by its first n_keys keys alone the row comes after all that it keeps. */
+/* Returns true if the sorter is full and, by the first n_keys keys alone, the row sorts after all retained rows. */
 bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys);
-void kl_sorter__finish(struct kl_sorter *s); /* rows[0..n) are in order afterwards */
+void kl_sorter__finish(struct kl_sorter *s); /* Puts rows[0..n) in sort order. */
 
 /* ---- select.c ---- */
-/* kl_select_run. While the source's own rows are being sorted, *sorter has them. */
+/* Implements kl_select_run. If `sorter` is not NULL and the source's rows are sorted directly (without stages), *sorter
+ * points to the sorter during the sort. */
 enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
     const struct kl_select_limits *limits, const struct kl_sorter **sorter, struct kl_err *err);
 

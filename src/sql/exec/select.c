@@ -1,15 +1,15 @@
-/* The native executor: pulls a source, pushes a sink, in one of four shapes.
+/* The native executor. It pulls rows from a source and pushes them to a sink, in one of four modes:
  *
- *   stream      no ORDER BY: each row that passes goes out at once; stops at the limit
- *   hold back   as stream, but with max_scan_rows: rows wait until the scan is known to be short
- *   sort        ORDER BY: keys and outputs are copied, ordered, then sent; with a LIMIT only that many are kept
- *   aggregate   one row comes out
+ *   stream      no ORDER BY: each matching row is sent immediately, until the limit is reached
+ *   buffer      like stream, but with max_scan_rows: rows are buffered until the scan is known to be short
+ *   sort        ORDER BY: keys and outputs are copied, sorted and sent; with a LIMIT, only the top rows are held
+ *   aggregate   the result is a single row
  *
- * Groups, windows and DISTINCT are stages between the filter and one of the first three shapes (stages.h).
+ * Groups, windows and DISTINCT are stages between the filter and one of the first three modes (stages.h).
  *
- * Nothing goes into the sink before it is certain that the scan stays within max_scan_rows: another
- * executor can then start over. A row is evaluated in ev->arena, which is rewound behind it.
- * Cancellation and the deadline are looked at every 256 rows. */
+ * Nothing is sent to the sink until the scan is certain to stay within max_scan_rows, so that another executor can
+ * restart the query. Each row is evaluated in ev->arena, which is rewound afterwards. Cancellation and the deadline are
+ * checked every 256 rows. */
 #include "sql/exec/agg.h"
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/reads.h"
@@ -25,21 +25,23 @@ struct run {
     const struct kl_select *sel;
     struct kl_eval *ev;
     struct kl_source *src;
-    struct kl_source matches;        /* src behind the filter, for stages */
-    struct kl_batch_reader *batches; /* reads src from some row on; or NULL */
+    struct kl_source matches;        /* source of the rows that pass the filter; the input of the stages */
+    struct kl_batch_reader *batches; /* reads src once the scan has switched to batches; otherwise NULL */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;
-    const struct kl_sorter **sorter; /* as in kl_select__run */
+    const struct kl_sorter **sorter; /* optional output that receives the sorter (see kl_select__run) */
     struct kl_val *row, *keys, *out;
-    uint64_t limit, offset; /* limit UINT64_MAX: none */
+    uint64_t limit, offset; /* limit is UINT64_MAX if there is none */
     uint64_t scanned, sent;
-    size_t first_read; /* of ev->reads: those from here on are of this run */
+    size_t first_read; /* index of the first read in ev->reads that this run recorded */
     struct kl_arena_mark mark;
     bool marked, staged;
 };
 
 /* ---- LIMIT and OFFSET ---- */
 
+/* Evaluates a LIMIT or OFFSET expression. Stores `fallback` in *ret if it is absent or NULL, and fails if it is
+ * negative or not a number. */
 static enum kl_rc count_of(
     const struct run *r, const struct kl_expr *e, const char *name, uint64_t none, uint64_t *ret, struct kl_err *err) {
     *ret = none;
@@ -63,7 +65,7 @@ static enum kl_rc count_of(
     return KL_OK;
 }
 
-/* Rows that matter of an order: OFFSET + LIMIT. */
+/* Returns the number of leading rows that the result needs: OFFSET + LIMIT, or UINT64_MAX for all. */
 static uint64_t wanted(const struct run *r) {
     uint64_t n;
     return r->limit == UINT64_MAX || __builtin_add_overflow(r->limit, r->offset, &n) ? UINT64_MAX : n;
@@ -73,9 +75,10 @@ static size_t max_bytes(const struct run *r) {
     return r->limits->max_sort_bytes ? r->limits->max_sort_bytes : DEFAULT_SORT_BYTES;
 }
 
-/* ---- pulling ---- */
+/* ---- reading rows ---- */
 
-/* Without a filter, an order or aggregates, vectors would spare nothing. */
+/* Returns true if the scan should switch to batches. They help only if the query filters, sorts, aggregates or has
+ * stages. */
 static bool begins_batches(const struct run *r) {
     const struct kl_select *sel = r->sel;
     return r->src->batch != NULL && r->limits->max_scan_rows == 0 &&
@@ -83,6 +86,7 @@ static bool begins_batches(const struct run *r) {
            kl_batches_begin(r->src, r->scanned, r->ev);
 }
 
+/* Reads the next matching row through a batch reader, creating the reader on first use. */
 static enum kl_rc next_of_batches(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     if (r->batches == NULL) {
@@ -101,7 +105,7 @@ static enum kl_rc next_of_batches(struct run *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* The next row that passes the filter, in ev->row. KL_E_END after the last. */
+/* Reads the next row that passes the filter into ev->row. Returns KL_E_END after the last row. */
 static enum kl_rc next_match(struct run *r, struct kl_err *err) {
     for (;;) {
         if (r->marked) {
@@ -121,7 +125,7 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         if (r->limits->max_scan_rows && r->scanned > r->limits->max_scan_rows) {
             return kl_fail(err, KL_E_COSTLY, "the scan is not short");
         }
-        /* After next(): what the source itself keeps in the arena stays. */
+        /* Mark the arena after next(), so that the source's own allocations survive the rewind. */
         r->mark = kl_arena_mark(r->ev->arena);
         r->marked = true;
         bool pass;
@@ -132,7 +136,7 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
     }
 }
 
-/* More slots of the row that next_match() found. */
+/* Fills slots [from, to) of the current row, if the source fills slots lazily. */
 static enum kl_rc fill(struct run *r, size_t from, size_t to, struct kl_err *err) {
     return !r->staged || from >= to ? KL_OK
            : r->batches != NULL     ? kl_batch_reader_fill(r->batches, from, to, err)
@@ -156,7 +160,8 @@ static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *
     return KL_OK;
 }
 
-/* LIMIT has been reached. keys: of the last row within it; NULL: rows come in order, and r->row is that one. */
+/* Narrows a live query's reads after the LIMIT was reached. `keys` holds the sort keys of the last result row; it is
+ * NULL if the source is already sorted, in which case r->row is that row. */
 static void note_end(const struct run *r, const struct kl_val *keys) {
     const struct kl_select *sel = r->sel;
     if (r->ev->reads != NULL && sel->stages == NULL && sel->n_order_asked > 0 &&
@@ -165,8 +170,9 @@ static void note_end(const struct run *r, const struct kl_val *keys) {
     }
 }
 
-/* ---- the shapes ---- */
+/* ---- execution modes ---- */
 
+/* Sends each matching row to the sink immediately, applying OFFSET and LIMIT. */
 static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     KL_TRY(begin(r, err));
     uint64_t skipped = 0;
@@ -190,7 +196,8 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A row that comes after the last one that is kept, by the first key alone, cannot be among the first. */
+/* Narrows the source's range once the sorter is full. A row whose first key sorts after the last retained row cannot be
+ * in the result. */
 static void raise_range(const struct run *r, const struct kl_sorter *s) {
     struct kl_range_values *d = r->limits->first;
     const struct kl_order_key *k = r->sel->order;
@@ -206,6 +213,7 @@ static void raise_range(const struct run *r, const struct kl_sorter *s) {
     *(k->descending ? &d->lo : &d->hi) = *last;
 }
 
+/* Feeds matching rows to the sorter, until the source ends or no later row can be in the result. */
 static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err *err) {
     bool ordered = r->sel->n_order > 0;
     enum kl_rc rc = KL_OK;
@@ -218,7 +226,8 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
             break;
         }
         if (!kl_sorter__wants(s, r->keys)) {
-            if (r->batches != NULL && r->sel->n_presorted == 0) { /* they may have begun since the last row was added */
+            if (r->batches != NULL && r->sel->n_presorted == 0) {
+                /* The scan may have switched to batches since the last row was added. */
                 raise_range(r, s);
             }
             continue;
@@ -226,7 +235,8 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
         KL_TRY(project(r, err));
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
-        if (ordered && r->sel->n_presorted == 0) { /* else such a row is what ends the scan */
+        if (ordered && r->sel->n_presorted == 0) {
+            /* With presorted input, narrowing would hide the row that ends the scan. */
             raise_range(r, s);
         }
     }
@@ -249,7 +259,8 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
     return KL_OK;
 }
 
-/* Also holds rows back when nothing is ordered: without keys the sorter keeps them as they come. */
+/* Collects the rows in a sorter and then sends them. Also serves to buffer unsorted rows, because a sorter without keys
+ * preserves arrival order. */
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
     kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r), r->ev->arena->charge);
@@ -273,14 +284,14 @@ static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
     return r->sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
 }
 
-/* The rows that pass the filter, with all their slots. */
+/* Reads the next row that passes the filter, and fills all of its slots. */
 static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct run *r = KL_CONTAINER_OF(s, struct run, matches);
     KL_TRY(next_match(r, err));
     return fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
 }
 
-/* A row that goes into a stage is paid for. */
+/* Reads the next matching row as the input of a stage, and charges it to the budget. */
 static enum kl_rc next_for_stage(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     KL_TRY(next_filled(s, row, err));
     return kl_eval_spend(KL_CONTAINER_OF(s, struct run, matches)->ev, KL_PRICE_ROW);
@@ -288,7 +299,7 @@ static enum kl_rc next_for_stage(struct kl_source *s, struct kl_val *row, struct
 
 static void close_filled(struct kl_source *s) {}
 
-/* As long as there are whole batches. KL_E_END. */
+/* Aggregates whole batches for as long as the reader provides them. Returns KL_E_END at the end of the source. */
 static enum kl_rc add_batches(struct run *r, struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err) {
     struct kl_row_batch *b;
     enum kl_rc rc;
@@ -298,7 +309,7 @@ static enum kl_rc add_batches(struct run *r, struct kl_aggregator *a, struct kl_
     return rc == KL_E_DECLINED ? KL_OK : rc;
 }
 
-/* Where all that is wanted is the number of rows, the source may know it without reading them. */
+/* Counts rows without reading them, if all aggregates only count rows and the source supports skip(). */
 static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struct kl_err *err) {
     bool may = r->src->skip != NULL;
     uint64_t n = 0;
@@ -312,6 +323,7 @@ static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struc
     return KL_OK;
 }
 
+/* Aggregates all matching rows and sends the single result row, unless LIMIT or OFFSET excludes it. */
 static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
     bool takes_batches = r->src->batch != NULL && kl_agg__takes_batches(a);
     struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
@@ -341,7 +353,7 @@ static size_t row_width(const struct kl_select *sel) {
     return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
 }
 
-/* The last stage is the source of a second run, which orders and limits. */
+/* Builds the chain of stages, and uses the last one as the source of a second run that applies ORDER BY and LIMIT. */
 static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     const struct kl_stages *stages = r->sel->stages;
     struct kl_stage_input in = {.sel = r->sel,
@@ -369,6 +381,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     return rc;
 }
 
+/* Evaluates LIMIT and OFFSET, allocates the row buffers, and runs the query in the appropriate mode. */
 static enum kl_rc run_shape(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     KL_TRY(count_of(r, sel->limit, "LIMIT", UINT64_MAX, &r->limit, err));
@@ -398,7 +411,7 @@ enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struc
     r.first_read = ev->reads != NULL ? ev->reads->n : 0;
     enum kl_rc rc = run_shape(&r, err);
     kl_batch_reader_free(r.batches);
-    ev->row = NULL; /* both pointed into what ends here */
+    ev->row = NULL; /* ev->row and ev->sets point to memory that belongs to this run */
     ev->sets = outer;
     kl_expr__sets_free(sets);
     return rc;

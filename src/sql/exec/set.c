@@ -1,10 +1,10 @@
-/* Sets: the rows that a subquery of a policy can find, copied into memory and sorted. See subquery.h. */
+/* Sets: sorted in-memory copies of the rows that a policy's subquery can match. See subquery.h. */
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
-#define SETS_BYTES ((size_t)32 << 20) /* of one execution */
+#define SETS_BYTES ((size_t)32 << 20) /* memory limit for the sets of one execution */
 #define ROW_STEPS 500
 
 struct kl_sets *kl_sets_new(size_t n) {
@@ -48,13 +48,13 @@ bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b) {
     return true;
 }
 
-/* ---- reading ---- */
+/* ---- loading ---- */
 
 static int compare_values(const struct kl_val *a, const struct kl_val *b) {
     return a->null || b->null ? a->null - b->null : kl_val_cmp(a, b);
 }
 
-/* By the key, then by all slots: equal sets have equal rows in equal places. */
+/* Orders rows by the key and then by all slots, so that equal sets have identical row order. */
 static int compare_rows(const void *left, const void *right, void *ctx) {
     const struct kl_subquery *q = ctx;
     const struct kl_val *a = left, *b = right;
@@ -80,6 +80,8 @@ static enum kl_rc add_row(struct kl_sets *s, struct kl_set *set, size_t *cap, co
     return KL_OK;
 }
 
+/* Adds the source's rows that satisfy the fixed conditions to the set. Returns KL_E_END on success, or KL_E_TOO_LARGE
+ * if a row or memory limit is reached. */
 static enum kl_rc read_rows(
     struct kl_sets *s, struct kl_set *set, const struct kl_set_input *in, struct kl_eval ev, struct kl_err *err) {
     const struct kl_subquery *q = in->q;
@@ -115,7 +117,7 @@ enum kl_rc kl_sets_read(
     return KL_OK;
 }
 
-/* ---- asking ---- */
+/* ---- searching ---- */
 
 size_t kl_set_find(const struct kl_set *set, const struct kl_subquery *q, const struct kl_val *key) {
     size_t lo = 0, hi = set->n;
@@ -138,7 +140,7 @@ bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct k
         const struct kl_val *key = &set->rows[i * set->width + q->key_slot];
         bool repeated = i > 0 && kl_val_cmp(key - set->width, key) == 0;
         if (!repeated && kl_val_cast(key, type, KL_CAST_EXPLICIT, arena, &ret->in[ret->n_in], NULL) == KL_OK) {
-            ret->n_in++; /* else no value of the column is equal to it */
+            ret->n_in++; /* a key that cannot be cast equals no value of the column, and is skipped */
         }
     }
     ret->none = ret->n_in == 0;

@@ -1,12 +1,11 @@
-/* Rows held back and put in order.
+/* Buffers and sorts rows.
  *
- * A kept row is one allocation: its values, then the bytes that they borrow, so that dropping a row
- * gives its memory back at once. Rows are collected and sorted at the end, unless they came in order,
- * as messages do. With a bound (LIMIT) they form a binary heap once there are so many; its root is the
- * last row that is still in, and a row that comes later than the root is turned away before anything
- * of it is copied.
+ * Each row is a single allocation that holds its values and the bytes that they borrow, so dropping a row frees its
+ * memory immediately. Rows are collected and sorted at the end, unless they arrived in order, as chat messages
+ * typically do. With a bound (LIMIT), the rows form a binary max-heap once the bound is reached. Its root is the last
+ * row that still qualifies, and a row that sorts after the root is rejected before anything is copied.
  *
- * Order: the keys, then arrival, which makes the sort stable although qsort is not. */
+ * Ties are broken by arrival order, which makes the sort stable even though qsort is not. */
 #include "sql/exec/rows.h"
 
 #include <stdlib.h>
@@ -21,7 +20,7 @@ void kl_sorter__init(
         .max_bytes = max_bytes,
         .in_order = true,
     };
-    kl_arena_init(&s->arena, SIZE_MAX); /* max_bytes is the limit */
+    kl_arena_init(&s->arena, SIZE_MAX); /* copy_row enforces max_bytes instead */
     s->arena.charge = charge;
 }
 
@@ -53,7 +52,7 @@ void kl_sorter__deinit(struct kl_sorter *s) {
     s->n = 0;
 }
 
-/* ---- order ---- */
+/* ---- comparing rows ---- */
 
 static int compare_keys(const struct kl_sorter *s, const struct kl_val *a, const struct kl_val *b) {
     return kl_order_compare(s->order, s->n_keys, a, b);
@@ -68,7 +67,7 @@ static int compare_for_qsort(const void *a, const void *b, void *ctx) {
     return compare_rows(ctx, *(struct kl_sort_row *const *)a, *(struct kl_sort_row *const *)b);
 }
 
-/* ---- copies ---- */
+/* ---- copying rows ---- */
 
 static char *copy_val(const struct kl_val *v, struct kl_val *to, char *bytes) {
     *to = *v;
@@ -80,6 +79,7 @@ static char *copy_val(const struct kl_val *v, struct kl_val *to, char *bytes) {
     return bytes + len;
 }
 
+/* Makes a deep copy of a row in one allocation. Returns NULL and sets err if the memory limit is exceeded. */
 static struct kl_sort_row *copy_row(
     struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
     size_t n = s->n_keys + s->n_out, size = sizeof(struct kl_sort_row) + n * sizeof(struct kl_val);
@@ -89,7 +89,7 @@ static struct kl_sort_row *copy_row(
     for (size_t i = 0; i < s->n_out; i++) {
         size += kl_val_borrowed(&out[i]);
     }
-    size_t charge = size + sizeof(void *) + 16; /* with its place in the list and the allocator's own */
+    size_t charge = size + sizeof(void *) + 16; /* includes the list entry and allocator overhead */
     struct kl_sort_row *row = NULL;
     if (s->used_bytes + charge <= s->max_bytes) {
         row = s->bound == UINT64_MAX ? kl_arena_alloc(&s->arena, size) : new_bounded_row(s, size, charge);
@@ -109,8 +109,7 @@ static struct kl_sort_row *copy_row(
     return row;
 }
 
-/* ---- the heap: every row comes no later than its children come before it; the root is last of all
- * ---- */
+/* ---- max-heap: no row sorts before its children, so the root sorts last ---- */
 
 static void swap_rows(struct kl_sort_row **a, struct kl_sort_row **b) {
     struct kl_sort_row *t = *a;
@@ -156,7 +155,7 @@ bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys) {
         return true;
     }
     return s->n > 0 && s->n_keys > 0 &&
-           compare_keys(s, keys, s->rows[0]->vals) < 0; /* a tie arrives later, so it is out */
+           compare_keys(s, keys, s->rows[0]->vals) < 0; /* a tie loses, because it arrived later */
 }
 
 bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys) {
@@ -165,7 +164,7 @@ bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, si
 
 static enum kl_rc replace_last(
     struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
-    free_bounded_row(s, s->rows[0]); /* first give back, so that the budget counts what is kept */
+    free_bounded_row(s, s->rows[0]); /* free first, so that only retained rows count toward the limit */
     struct kl_sort_row *row = copy_row(s, keys, out, err);
     s->rows[0] = row ? row : s->rows[--s->n];
     s->in_order = false;
@@ -191,7 +190,7 @@ enum kl_rc kl_sorter__add(
     return KL_OK;
 }
 
-/* While they are still in the order of their arrival. */
+/* Sorts the rows with the stable radix sort. They must still be in arrival order. */
 static void sort_rows(struct kl_sorter *s) {
     struct kl_order_item *items = kl_xmalloc(s->n * sizeof(*items));
     for (size_t i = 0; i < s->n; i++) {

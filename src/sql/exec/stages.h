@@ -1,27 +1,28 @@
-/* What a native SELECT does between WHERE and ORDER BY: groups and HAVING, windows, DISTINCT (docs/adr/066).
+/* The stages of a native SELECT between WHERE and ORDER BY: grouping with HAVING, window functions, and DISTINCT
+ * (docs/adr/066).
  *
- * Each stage is a source that reads the one before it, and all of them fill the same row: the slots of the query, then
- * the results of its aggregates, then those of its window functions. A group is represented by its first row. So every
- * expression of a query is bound against one row, whichever stage evaluates it.
+ * Each stage is a source that reads from the previous one. All stages fill the same row layout: the query's slots, then
+ * the results of its aggregates, then the results of its window functions. A group is represented by its first row. As
+ * a result, every expression of a query is bound against one layout, no matter which stage evaluates it.
  *
- * No stage changes the order: a group stands where its first row stood. If the path gives the leading keys of ORDER BY,
- * the stages hand rows on as soon as they are complete, and a LIMIT ends the scan early. */
+ * Stages preserve the row order, and a group takes the position of its first row. If the access path provides the
+ * leading ORDER BY keys, the stages emit rows as soon as they are complete, so a LIMIT ends the scan early. */
 #ifndef KL_SQL_EXEC_STAGES_H
 #define KL_SQL_EXEC_STAGES_H
 
 #include "sql/exec/exec.h"
 
-/* Rows with equal keys are one group. */
+/* The keys of GROUP BY or DISTINCT. Rows with equal keys form one group. */
 struct kl_grouping {
     const struct kl_expr **keys;
     size_t n_keys;
-    size_t n_order; /* leading keys of ORDER BY that are the same in all rows of a group */
+    size_t n_order; /* number of leading ORDER BY keys that are equal for all rows of a group */
 };
 
-/* One end of a window's frame. */
+/* The start or end of a window frame. */
 struct kl_frame_bound {
     enum { KL_FRAME_UNBOUNDED, KL_FRAME_PEERS, KL_FRAME_ROWS } kind;
-    int64_t rows; /* ROWS: from the current one; negative: before it */
+    int64_t rows; /* for KL_FRAME_ROWS: offset from the current row, negative for preceding rows */
 };
 struct kl_window {
     enum kl_window_kind {
@@ -38,37 +39,44 @@ struct kl_window {
         KL_WINDOW_LAST_VALUE,
         KL_WINDOW_NTH_VALUE,
     } kind;
-    struct kl_agg call;              /* AGGREGATE: all of it; else type and arg. LAG, LEAD: second is the default */
-    const struct kl_expr *distance;  /* LAG, LEAD, NTILE, NTH_VALUE: a BIGINT; NULL: 1 */
-    const struct kl_order_key *keys; /* those of PARTITION BY, then those of ORDER BY */
+    /* The aggregate of a KL_WINDOW_AGGREGATE. Other kinds use only `type` and `arg`; LAG and LEAD also use `second` as
+     * the default value. */
+    struct kl_agg call;
+    const struct kl_expr *distance;  /* BIGINT argument of LAG, LEAD, NTILE and NTH_VALUE; NULL means 1 */
+    const struct kl_order_key *keys; /* PARTITION BY keys, followed by the ORDER BY keys */
     size_t n_keys, n_partition;
-    bool same_keys;   /* as the window before it */
-    bool leads_order; /* the query's ORDER BY begins with these keys */
+    bool same_keys;   /* whether the keys equal those of the previous window */
+    bool leads_order; /* whether the query's ORDER BY starts with this window's keys */
     struct kl_frame_bound start, end;
-    unsigned result; /* its place in ev->results */
+    unsigned result; /* index of the function's result in ev->results */
 };
 
 struct kl_stages {
-    bool grouped; /* by GROUP BY, HAVING or an aggregate; without keys there is one group, even of no rows */
+    /* Set if the query has GROUP BY, HAVING or an aggregate. Without keys there is exactly one group, even for empty
+     * input. */
+    bool grouped;
     struct kl_grouping groups;
     const struct kl_expr *having;
-    const struct kl_window *windows; /* their results follow those of the aggregates */
+    const struct kl_window *windows; /* window functions; their results follow the aggregate results in the row */
     size_t n_windows;
-    struct kl_grouping distinct; /* without keys: there is no DISTINCT. Of a group the first row by ORDER BY stays */
+    /* DISTINCT keys, or none if the query has no DISTINCT. The first row of each group by ORDER BY is retained. */
+    struct kl_grouping distinct;
 };
 
-/* ---- running them: for select.c ---- */
+/* ---- running the stages (used by select.c) ---- */
 struct kl_stage_input {
     const struct kl_select *sel;
-    struct kl_eval *ev;     /* its row is the one that all stages fill; the stages themselves lie in its arena */
-    struct kl_source *from; /* closed with the stage */
-    size_t width;           /* of the row, with the results */
-    size_t n_ordered;       /* leading keys of ORDER BY in whose order rows come */
-    size_t max_bytes;       /* that a stage may keep */
+    struct kl_eval *ev;     /* all stages fill ev->row, and are allocated from ev->arena */
+    struct kl_source *from; /* input of the stage; closing the stage also closes it */
+    size_t width;           /* number of values in the row, including aggregate and window results */
+    size_t n_ordered;       /* number of leading ORDER BY keys by which the input is already sorted */
+    size_t max_bytes;       /* memory limit of each stage */
 };
-/* Each replaces in->from by the stage that reads it. */
+/* Creates the stage for GROUP BY and HAVING on top of in->from, and replaces in->from with it. */
 enum kl_rc kl_stage__groups(struct kl_stage_input *in, struct kl_err *err);
+/* Creates the stage for window functions on top of in->from, and replaces in->from with it. */
 enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err);
+/* Creates the stage for DISTINCT or DISTINCT ON on top of in->from, and replaces in->from with it. */
 enum kl_rc kl_stage__distinct(struct kl_stage_input *in, struct kl_err *err);
 
 #endif

@@ -1,25 +1,25 @@
-/* The rows of a step that has queries in place of a table: one, a shared one, a set operation, a list,
- * or a recursion.
+/* Produces the rows of a join step that reads queries instead of a table: a single query, a shared WITH item, a set
+ * operation, a list, or a recursive query.
  *
- * WITH RECURSIVE is run row by row, as SQLite does it. Rows wait in a queue; for each, the second query runs with that
- * row among its given values, and adds its own to the queue. */
+ * WITH RECURSIVE runs row by row, as in SQLite. Rows wait in a queue. For each row, the recursive term runs with that
+ * row among its outer parameters, and appends its own rows to the queue. */
 #include "base/json.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/key_table.h"
 #include "sql/func/func.h"
 
-#define LIST_ROW_STEPS 100 /* struct kl_steps, so that a long series looks at its deadline */
+#define LIST_ROW_STEPS 100 /* CPU steps (struct kl_steps) per row, so that a long series checks its deadline */
 
 struct queries {
     struct kl_sink sink;
     struct kl_sink *to;
     const struct kl_step *step;
     struct kl_eval *ev;
-    struct kl_val *own; /* the step's slots */
+    struct kl_val *own; /* the step's slots within ev->row */
     struct kl_val *given;
     kl_joins__run_fn *run_inner;
     struct kl_kept queue;
-    struct kl_key_table seen; /* rows, each with a count; in the arena of the queue */
+    struct kl_key_table seen; /* maps each distinct row to a count; allocated from the queue's arena */
 };
 
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
@@ -65,7 +65,7 @@ static enum kl_rc run_one(struct queries *q, const struct kl_select *query, stru
     return KL_OK;
 }
 
-/* ---- an item of WITH that several steps name ---- */
+/* ---- WITH items that several steps reference ---- */
 
 static enum kl_rc keep_shared_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
@@ -73,11 +73,12 @@ static enum kl_rc keep_shared_row(struct kl_sink *sink, const struct kl_val *val
     return kl_kept_add(rows, vals, q->step->query->n_output, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
 }
 
+/* Sends the rows of a shared WITH item to the sink, running and materializing its query on first use. */
 static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
     struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
     KL_TRY(run != NULL ? KL_OK : kl_sql__no_room(err));
     if (!run->stats.is_kept) {
-        kl_kept_clear(&run->kept); /* an order that gave up may have left some */
+        kl_kept_clear(&run->kept); /* an abandoned join order may have left partial rows */
         q->sink.row = keep_shared_row;
         KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
         run->stats.is_kept = true;
@@ -92,7 +93,7 @@ static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
 
 /* ---- lists ---- */
 
-/* ret: a row of the list. Shorter arrays are filled up with NULLs. */
+/* Builds row r of a list from element r of each array. Shorter arrays are padded with NULLs. */
 static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_array *arrays, size_t r,
     struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (size_t c = 0; c < list->width; c++) {
@@ -104,6 +105,7 @@ static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_arr
     return KL_OK;
 }
 
+/* Expands (start, stop, step) into the rows of a series, each with its row number. A NULL argument yields no rows. */
 static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     struct kl_val at[3] = {vals[0], vals[1], vals[2]}, next;
@@ -111,7 +113,8 @@ static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals,
     int direction = 0;
     ev.row = at;
     for (int64_t n = 1; !at[0].null && !at[1].null && !at[2].null; n++, at[0] = next) {
-        if (kl_type_is_integer(at[0].type)) { /* the last one may be the largest of its type */
+        if (kl_type_is_integer(at[0].type)) {
+            /* Check for overflow, because the last value may be the largest of its type. */
             bool is_last = __builtin_add_overflow(at[0].i, at[2].i, &next.i);
             next = is_last ? kl_val_null(at[0].type) : kl_val_int(at[0].type, next.i);
             direction = (at[2].i > 0) - (at[2].i < 0);
@@ -130,7 +133,7 @@ static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals,
     return KL_OK;
 }
 
-/* As -> gives it, or for a text as ->> does. */
+/* Converts a JSON value to a cell, as the -> operator does, or as ->> does if `type` is TEXT. */
 static enum kl_rc json_cell(
     struct kl_slice json, struct kl_type type, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     enum kl_json_kind kind = type.id == KL_T_TEXT ? kl_json_kind(json) : KL_JSON_NONE;
@@ -140,7 +143,8 @@ static enum kl_rc json_cell(
     return KL_OK;
 }
 
-/* JSON of another kind has no rows. */
+/* Expands a JSON array or object into one row per element or member. Any other kind of JSON value than the expected one
+ * yields no rows. */
 static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     const struct kl_step_list *list = q->step->list;
@@ -165,6 +169,7 @@ static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, s
     return KL_OK;
 }
 
+/* Expands the cells of a VALUES list, or one array per column, into numbered rows. */
 static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     const struct kl_step_list *list = q->step->list;
@@ -211,7 +216,8 @@ static enum kl_rc count_right_row(struct kl_sink *sink, const struct kl_val *val
     return KL_OK;
 }
 
-/* With ALL, a row of the right side is the partner of one row; else of all that are like it. */
+/* Emits a row of the left side if INTERSECT or EXCEPT retains it. With ALL, each right row matches one left row;
+ * otherwise it matches all equal rows. */
 static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     uint64_t *count;
@@ -231,7 +237,7 @@ static enum kl_rc compare_sides(struct queries *q, struct kl_step_run *run, stru
     return run_one(q, q->step->query, &run->query, &q->sink, err);
 }
 
-/* ---- recursion ---- */
+/* ---- recursive queries ---- */
 
 static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
@@ -241,6 +247,8 @@ static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struc
     return !is_new || kl_kept_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
 }
 
+/* Runs WITH RECURSIVE: queues the rows of the initial query, then emits each queued row and runs the recursive term for
+ * it. */
 static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
     struct kl_query_order order = {0};
     q->sink.row = enqueue;
@@ -252,7 +260,8 @@ static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_
         KL_TRY(q->to->row(q->to, row->vals, err));
         memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
         enum kl_rc rc = run_one(q, q->step->more[0], &order, &q->sink, err);
-        /* A LIMIT outside may never have asked for the row that fails. DuckDB stops in time, or fails as well. */
+        /* An outer LIMIT might never have needed the failing row, so fall back to DuckDB, which either stops in time or
+         * fails too. */
         if (kl_joins__is_bad_value(rc) && q->ev->budget->most != UINT64_MAX) {
             kl_err_clear(err);
             q->ev->budget->most = 0;

@@ -1,20 +1,20 @@
-/* Answers the subqueries of policies, by a lookup or from a set. See subquery.h. */
+/* Evaluates the subqueries of policies, either by an index lookup or from a loaded set. See subquery.h. */
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
-#define FIRST_TRY 8       /* lookups until reading the set is tried; then eight times as many, and so on */
-#define ROWS_PER_LOOKUP 8 /* that cost about as much to read */
+#define FIRST_TRY 8       /* try to load the set after this many lookups, then after eight times as many, and so on */
+#define ROWS_PER_LOOKUP 8 /* reading this many rows costs about as much as one lookup */
 #define LOOKUP_STEPS 3000
 #define ROW_STEPS 100
 #define ANSWER_BYTES ((size_t)64 << 20)
 
-/* What one execution has looked up for one subquery. */
+/* The lookup count and cached result of one subquery in one execution. */
 struct kl_lookups {
     uint64_t n, next_try;
     struct kl_arena arena;
-    struct kl_val *args; /* of the last one, in the arena; NULL: there is none */
+    struct kl_val *args; /* outer values of the last lookup, in the arena; NULL if no result is cached */
     struct kl_val answer;
 };
 
@@ -72,7 +72,7 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
     return KL_OK;
 }
 
-/* ---- the answer, row by row ---- */
+/* ---- computing the result row by row ---- */
 
 static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subquery *q) {
     return q->kind == KL_SUBQUERY_EXISTS  ? kl_val_bool(false)
@@ -80,7 +80,8 @@ static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subqu
                                           : kl_val_null(e->type.id);
 }
 
-/* The row in ev->row is number n, from 0, of those that meet all conditions. KL_E_END: further ones do not matter. */
+/* Updates the result with the matching row in ev->row, where n is the number of earlier matches. Returns KL_E_END if
+ * further rows cannot change the result. */
 static enum kl_rc take_row(
     const struct kl_subquery *q, uint64_t n, struct kl_eval *ev, struct kl_val *answer, struct kl_err *err) {
     switch (q->kind) {
@@ -101,6 +102,8 @@ static enum kl_rc take_row(
     return q->kind == KL_SUBQUERY_FIRST ? KL_E_END : KL_OK;
 }
 
+/* Computes the subquery's result from its loaded set, using binary search if it has a key. Returns KL_E_END on
+ * success. */
 static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
     struct kl_val *answer, struct kl_err *err) {
     struct kl_val key = {0};
@@ -127,7 +130,7 @@ static enum kl_rc test_found(const struct kl_subquery *q, struct kl_eval *ev, bo
     return *ret && !q->entry_tells ? kl_expr_test_row(q->rest, ev, ret, err) : KL_OK;
 }
 
-/* Into l->answer. Ends with KL_E_END. */
+/* Computes the subquery's result from the rows of a source, and stores it in l->result. Returns KL_E_END on success. */
 static enum kl_rc ask_source(struct kl_source *source, const struct kl_subquery *q, struct kl_lookups *l,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, q->n_slots);
@@ -155,6 +158,7 @@ static bool is_repeated(const struct kl_lookups *l, const struct kl_eval *ev) {
     return same;
 }
 
+/* Evaluates the subquery by a lookup in its table, and caches the result in l together with the outer values. */
 static enum kl_rc look_up(const struct kl_expr *e, struct kl_lookups *l, struct kl_eval *ev, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
     const struct kl_subquery *q = s->plan->subqueries[e->index];
@@ -188,8 +192,8 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
     return &s->lookups[index];
 }
 
-/* Reads the set if that costs no more than the lookups so far have. Without a narrow path each of them costs as much as
- * the whole set. */
+/* Loads the set if that costs no more than the lookups so far. If the lookup path uses no outer value, there is no such
+ * limit, because each lookup costs as much as loading the whole set. */
 static enum kl_rc try_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
     bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
     l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
@@ -200,7 +204,8 @@ static enum kl_rc try_set(struct kl_eval *ev, unsigned index, struct kl_lookups 
     return rc == KL_E_TOO_LARGE ? KL_OK : rc;
 }
 
-/* ev: has the outer values as its parameters. */
+/* Evaluates a subquery from its set, from the cached result, or by a new lookup. ev->params must hold the outer
+ * values. */
 static enum kl_rc find_answer(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
     const struct kl_subquery *q = s->plan->subqueries[e->index];
@@ -229,6 +234,6 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
     }
     inner.params = args;
     inner.n_params = e->n_args;
-    inner.sets = NULL; /* those of IN lists are kept for one set of parameters */
+    inner.sets = NULL; /* cached IN sets are valid only for the parameters that built them */
     return find_answer(e, &inner, ret, err);
 }

@@ -1,8 +1,9 @@
-/* Guards and their subqueries, while a statement or a subscription runs.
+/* Evaluates policy filters and their subqueries while a statement or a subscription runs.
  *
- * A subquery is answered by a lookup through an index, or from its set. Lookups come first, since most statements ask
- * about one room; the last answer is kept. When lookups have cost about as much as reading the set would, the set is
- * read. Nothing outlives the statement, so every answer is of the moment that the statement reads. */
+ * A subquery is evaluated either by an index lookup or from its set, which is an in-memory copy of its candidate rows.
+ * Lookups are used first, because most statements need only one key (one chat room, for example), and the last result
+ * is cached. Once the lookups have cost about as much as loading the set would, the set is loaded. Nothing outlives the
+ * statement, so every result reflects the statement's snapshot. */
 #ifndef KL_SQL_EXEC_SUBQUERY_H
 #define KL_SQL_EXEC_SUBQUERY_H
 
@@ -11,68 +12,77 @@
 
 /* ---- sets (set.c) ---- */
 #define KL_SET_ROWS_MAX 200000
-/* The rows of a subquery's table that meet its fixed conditions: its slots without _seq, sorted by the key first. */
+/* The rows of a subquery's table that satisfy its fixed conditions. Each row holds the subquery's slots except _seq.
+ * Rows are sorted by the key, then by the other slots. */
 struct kl_set {
     bool is_read;
     struct kl_val *rows;
     size_t n, width;
 };
-/* One for each subquery of a plan. Counted; constant once another thread has them. */
+/* One set for each subquery of a plan. Reference-counted, and immutable once shared with another thread. */
 struct kl_sets {
     _Atomic uint32_t refs;
     struct kl_arena arena;
-    size_t bytes; /* of all rows, with their texts */
+    size_t bytes; /* total size of all rows, including their strings */
     size_t n;
     struct kl_set of[];
 };
+/* Creates n sets that are not loaded yet. The caller owns one reference. */
 struct kl_sets *kl_sets_new(size_t n);
-struct kl_sets *kl_sets_ref(struct kl_sets *s); /* returns s; both accept NULL */
+struct kl_sets *kl_sets_ref(struct kl_sets *s); /* Adds a reference and returns s. Accepts NULL. */
+/* Releases a reference, and frees the sets with the last one. Accepts NULL. */
 void kl_sets_unref(struct kl_sets *s);
-bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b); /* of one plan, all read */
-/* Reads the source, which delivers q->slots, to its end. KL_E_TOO_LARGE, and the set stays unread: it has more than
- * KL_SET_ROWS_MAX rows, or the source more than `most`. */
+/* Returns true if a and b hold the same rows. Both must belong to the same plan and be fully loaded. */
+bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b);
+/* The input of kl_sets_read: a source that delivers q->slots, and the maximum number of rows to read from it. */
 struct kl_set_input {
     const struct kl_subquery *q;
     struct kl_source *source;
     uint64_t most;
-    int64_t unseen_seq; /* rows at or above it do not count */
+    int64_t unseen_seq; /* rows with this _seq or a higher one are ignored */
 };
+/* Loads set `index` by reading the source to its end. Returns KL_E_TOO_LARGE and leaves the set unloaded if it has more
+ * than KL_SET_ROWS_MAX rows, or if the source reaches in->max_rows rows. */
 enum kl_rc kl_sets_read(
     struct kl_sets *s, size_t index, const struct kl_set_input *in, struct kl_eval *ev, struct kl_err *err);
-/* The first row whose key is not below the value. */
+/* Returns the index of the first row whose key is greater than or equal to `key`. */
 size_t kl_set_find(const struct kl_set *set, const struct kl_subquery *q, const struct kl_val *key);
-/* Its keys as values of a column, ascending and each once, in the arena. False: no memory. */
+/* Stores the set's distinct keys in ret, cast to `type` and in ascending order. The array is allocated from `arena`.
+ * Returns false if out of memory. */
 bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret);
 
-/* ---- one execution (subquery.c); one thread ---- */
+/* ---- state of one execution (subquery.c); not thread-safe ---- */
 struct kl_subqueries {
     const struct kl_plan *plan;
-    /* Opens rows of q->table with these slots. NULL: storage is out of reach, and a subquery whose set is not there
-     * is KL_E_AGAIN. */
+    /* Opens a source over q->table that delivers q->slots. If this callback is NULL, storage is not accessible, and
+     * evaluating a subquery whose set is not loaded returns KL_E_AGAIN. */
     enum kl_rc (*open)(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
         bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
-    int64_t unseen_seq;         /* rows at or above it are the statement's own, and do not count; 0: none */
-    struct kl_sets *sets;       /* one reference; NULL: none was read yet */
-    struct kl_lookups *lookups; /* its own */
+    int64_t unseen_seq; /* rows at or above this _seq are the statement's own writes and are ignored; 0 ignores none */
+    struct kl_sets *sets;       /* owned reference, or NULL if no set has been loaded */
+    struct kl_lookups *lookups; /* lookup state of each subquery; private to subquery.c */
 };
+/* Frees the lookup state and releases the sets. */
 void kl_subqueries_deinit(struct kl_subqueries *s);
-/* The set of a subquery, read now if it is not there. ev->subqueries is asked. KL_E_TOO_LARGE. */
+/* Returns the set of a subquery from ev->subqueries, loading it if necessary. Returns KL_E_TOO_LARGE if it has too many
+ * rows. */
 enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_set **ret, struct kl_err *err);
-/* The same for all subqueries of the plan; with `table`, for those that read it. */
+/* Loads the sets of all subqueries of the plan or, if `table` is not NULL, of those that read that table. */
 enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, struct kl_err *err);
-/* Of a node of kind KL_EXPR_KIND_SUBQUERY. */
+/* Evaluates a subquery of a policy (a node of kind KL_EXPR_KIND_SUBQUERY). */
 enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
 
-/* ---- guards (guard.c) ---- */
-/* Around every evaluation of a policy or of a part of one, over rows of t: the message of a failure may quote a value
- * that the caller must not see, and is replaced. */
+/* ---- policy filters (policy_filter.c) ---- */
+/* Replaces the message of an evaluation error with a generic one, because it may quote a value that the user must not
+ * see. Returns the error code to report. Apply this to the result of every evaluation of a policy, or of part of one,
+ * on rows of t. */
 enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
-/* Whether the row in ev->row, of which g->cols are filled, passes g and those behind it. g NULL: it does. An error of
- * a condition does not repeat the row's values. */
+/* Sets *ret to whether the row in ev->row passes g and all filters chained to it. The columns in g->cols must be
+ * filled. Every row passes if g is NULL. Error messages never contain the row's values. */
 enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret, struct kl_err *err);
-/* The same of a row that is written: KL_E_PERMISSION_DENIED in PostgreSQL's words. is_old: it is the row that
- * ON CONFLICT DO UPDATE has met. */
+/* Checks a row that is being written against g and all filters chained to it. Returns KL_E_PERMISSION_DENIED with
+ * PostgreSQL's message if the row fails. Set is_old for the existing row that ON CONFLICT DO UPDATE found. */
 enum kl_rc kl_guard_check(const struct kl_guard *g, bool is_old, struct kl_eval *ev, struct kl_err *err);
 
 #endif

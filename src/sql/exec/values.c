@@ -1,4 +1,4 @@
-/* Values of one execution: those that are derived by a cast, those of a query inside a statement, those of a key. */
+/* Computes the values of one execution: derived casts, the values of a nested query, and the key of a point lookup. */
 #include "sql/exec/exec.h"
 
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,
@@ -62,8 +62,8 @@ enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_tab
             *ret_none = true;
             return KL_OK;
         }
-        /* What has no value in the column's type equals none of its values. A value that rounds
-         * (5.5 to 6) finds a row that the filter then refuses. */
+        /* A value that cannot be cast to the column's type matches no row. A value that the cast rounds (5.5 to 6) may
+         * find a row, but the filter then rejects it. */
         if (kl_val_cast(&v, type, KL_CAST_EXPLICIT, ev->arena, &cast, NULL) != KL_OK) {
             *ret_none = true;
             return KL_OK;

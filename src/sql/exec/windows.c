@@ -1,12 +1,13 @@
-/* The stage of window functions. See stages.h.
+/* The stage that evaluates window functions. See stages.h.
  *
- * Rows are kept as they come, and go out in the same order. Each window sorts pointers to them by its keys, and writes
- * its result into every row, one partition after the other.
+ * Rows are buffered as they arrive, and are emitted in the same order. Each window sorts pointers to the rows by its
+ * keys, and writes its result into every row, one partition at a time.
  *
- * Under a LIMIT, and if rows come in the order of every window, only some rows are read at first. A row goes out once
- * none of its results has looked past the last row that was read. When more are wanted, their number is doubled and the
- * results are worked out again, which costs twice the work at most. The order of a window's first keys is enough: the
- * last rows that are equal in these wait for the next round, since a later row may stand before them. */
+ * If the query has a LIMIT and the input is sorted for every window, only some rows are read at first. A row is emitted
+ * once none of its results depends on rows that have not been read. When more rows are needed, the buffer is doubled
+ * and all results are recomputed, which at most doubles the total work. It is enough for the input to be sorted by a
+ * window's leading keys: trailing rows that tie on those keys wait for the next round, because a later row may sort
+ * before them. */
 #include "sql/exec/agg.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
@@ -14,33 +15,34 @@
 #include <stdlib.h>
 
 #define FIRST_ROWS 32
-#define ROW_STEPS 50 /* for kl_eval_charge */
+#define ROW_STEPS 50 /* CPU steps charged per row */
 
 struct stage {
     struct kl_source source;
     struct kl_stage_input in;
-    struct kl_aggregator kept; /* its arena has the rows and their results */
+    struct kl_aggregator kept; /* only its arena is used, to hold the rows and their results */
     struct kl_val **rows;
     size_t n, cap;
-    size_t n_settled; /* the first rows, before which no other can come: the windows run over these */
+    size_t n_settled; /* number of leading rows that no unread row can precede; windows are computed over these */
     size_t n_ready, n_sent;
-    const struct kl_order_key *tie_keys; /* of a window that has more keys than the rows are ordered by; or NULL */
-    struct kl_val *last;                 /* the row that was read last, with what it borrows from its source */
+    const struct kl_order_key *tie_keys; /* keys of a window that has more keys than the input is sorted by, or NULL */
+    struct kl_val *last;                 /* shallow copy of the last row read, which still borrows from the source */
     bool stops_early, ended;
 };
 
-/* One window over one partition. */
+/* The state of evaluating one window function over one partition. */
 struct pass {
     struct stage *s;
     const struct kl_window *w;
-    const struct kl_order_item *rows; /* numbered in the order of their arrival */
+    /* the partition's rows in window order; each `number` is an index into stage.rows */
+    const struct kl_order_item *rows;
     size_t n;
-    bool is_open;             /* more of its rows may come */
-    size_t at, peers, beyond; /* the current row; the first of its peers, and the first row after them */
+    bool is_open;             /* whether unread rows may still belong to the partition */
+    size_t at, peers, beyond; /* indexes of the current row, its first peer, and the first row after its peers */
     int64_t dense_rank;
     struct kl_aggregator aggs;
     struct kl_agg_state state;
-    size_t added_from, added_to; /* the rows that are in the state */
+    size_t added_from, added_to; /* range of rows that `state` has aggregated */
 };
 
 static void look_at(struct stage *s, size_t number) {
@@ -48,7 +50,8 @@ static void look_at(struct stage *s, size_t number) {
     s->in.ev->results = s->rows[number] + s->in.sel->n_slots;
 }
 
-/* Row i has an effect on the current row, whether it is there or not. */
+/* Records that the current row's result depends on row i. If that row may not have been read yet, the current row is
+ * not ready to be emitted. */
 static void depend_on(struct pass *p, size_t i) {
     if (p->is_open && i >= p->n) {
         p->s->n_ready = KL_MIN(p->s->n_ready, p->rows[p->at].number);
@@ -57,7 +60,7 @@ static void depend_on(struct pass *p, size_t i) {
 
 static size_t moved(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : at + (size_t)rows; }
 
-/* The rows of the current one's frame are [*ret_from, *ret_to). */
+/* Computes the frame of the current row as the range [*ret_from, *ret_to). */
 static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
     const struct kl_frame_bound *start = &p->w->start, *end = &p->w->end;
     size_t from = start->kind == KL_FRAME_ROWS    ? moved(p->at, start->rows)
@@ -71,11 +74,13 @@ static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
     *ret_from = KL_MIN(from, *ret_to);
 }
 
+/* Computes an aggregate over the current row's frame. Reuses the previous row's state if the frame has the same
+ * start. */
 static enum kl_rc aggregate(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     struct kl_eval *ev = p->s->in.ev;
     size_t from, to;
     find_frame(p, &from, &to);
-    if (from != p->added_from) { /* nothing can be taken out of a state */
+    if (from != p->added_from) { /* Start over, because rows cannot be removed from an aggregate state. */
         p->state = (struct kl_agg_state){.room = p->state.room};
         p->added_from = p->added_to = from;
         KL_TRY(kl_eval_spend(ev, (to - from) / 8));
@@ -107,13 +112,14 @@ static enum kl_rc neighbour(struct pass *p, struct kl_val *ret, struct kl_err *e
     return exists ? value_at(p, p->w->call.arg, (size_t)i, ret, err) : value_at(p, p->w->call.second, p->at, ret, err);
 }
 
-/* The first tiles have a row more than the others. */
+/* Returns the 1-based ntile() bucket of row `at` out of n. If the rows do not divide evenly, the first buckets get one
+ * extra row. */
 static int64_t tile_of(size_t at, size_t n, uint64_t tiles) {
     size_t small = n / tiles, in_large = n % tiles * (small + 1);
     return (int64_t)(at < in_large ? at / (small + 1) : n % tiles + (at - in_large) / small) + 1;
 }
 
-/* ntile and nth_value, whose number is the same for all rows. */
+/* Evaluates ntile() or nth_value(), whose numeric argument is the same for all rows. */
 static enum kl_rc by_number(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     bool is_ntile = p->w->kind == KL_WINDOW_NTILE;
     struct kl_val n;
@@ -134,7 +140,7 @@ static enum kl_rc by_number(struct pass *p, struct kl_val *ret, struct kl_err *e
     return (uint64_t)n.i <= to - from ? value_at(p, p->w->call.arg, from + (size_t)n.i - 1, ret, err) : KL_OK;
 }
 
-/* *ret comes as NULL. */
+/* Evaluates the window function for the current row. *ret must be NULL on entry. */
 static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     size_t from, to;
     switch (p->w->kind) {
@@ -170,7 +176,8 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
     KL_UNREACHABLE();
 }
 
-/* The first row from `from` on whose first n_keys differ from those at `from`. */
+/* Returns the index of the first row after `from` that differs from it in the first n_keys keys, or n if there is
+ * none. */
 static size_t end_of_equal(const struct kl_order_item *rows, size_t n, size_t from, size_t n_keys) {
     size_t i = n_keys == 0 ? n : from + 1;
     while (i < n && kl_keys_equal(rows[from].keys, rows[i].keys, n_keys)) {
@@ -179,6 +186,7 @@ static size_t end_of_equal(const struct kl_order_item *rows, size_t n, size_t fr
     return i;
 }
 
+/* Evaluates the window function for every row of a partition, and stores the results in the buffered rows. */
 static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
     struct stage *s = p->s;
     struct kl_eval *ev = s->in.ev;
@@ -218,6 +226,7 @@ static enum kl_rc run_window(
     return rc;
 }
 
+/* Evaluates the window's keys for the settled rows, and fills `sorted` with those rows in window order. */
 static enum kl_rc sort_rows(
     struct stage *s, const struct kl_window *w, struct kl_order_item *sorted, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
@@ -259,9 +268,10 @@ static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Buffers more input rows: all of them or, if the stage can stop early, enough to double the buffer. */
 static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *err) {
     size_t most = s->stops_early ? KL_MAX(2 * s->n, (size_t)FIRST_ROWS) : SIZE_MAX;
-    if (s->n > 0) { /* the source finds the row as it left it */
+    if (s->n > 0) { /* Restore the last row, because the source expects it to be unchanged. */
         memcpy(row, s->last, s->in.width * sizeof(*row));
     }
     while (s->n < most) {
@@ -287,6 +297,8 @@ static enum kl_rc eval_tie_keys(struct stage *s, size_t number, struct kl_val *r
     return KL_OK;
 }
 
+/* Updates n_settled. Trailing rows that tie with the last row on the presorted keys are excluded, because an unread row
+ * may sort before them. */
 static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     struct kl_arena *arena = s->in.ev->arena;
     size_t n_keys = s->in.n_ordered, before = s->n_settled;
@@ -307,6 +319,7 @@ static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns the next row with its window results, reading more input and recomputing the windows if no row is ready. */
 static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
     while (s->n_sent >= s->n_ready && !s->ended) {

@@ -1,5 +1,5 @@
-/* What writers evaluate of a plan: the rows of an INSERT, the new values of an UPDATE, defaults.
- * Any thread; nothing here is kept. */
+/* Evaluates the values that a write stores: the rows of an INSERT, the new values of an UPDATE, and defaults. The
+ * functions are stateless and may run on any thread. */
 #include "sql/expr/node.h"
 #include "sql/exec/exec.h"
 
@@ -16,8 +16,8 @@ static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, st
 }
 
 static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
-    /* DECIMAL has its scale, EMBEDDING its dimension to agree on; text that passes as it is goes
-     * through no cast. */
+    /* A value that already has the column's type needs no cast, except that a DECIMAL must also match the scale, and an
+     * EMBEDDING the dimension. */
     bool same = v->type == c->type.id && !v->null && !(v->flags & KL_VAL_UNKNOWN) && v->type != KL_T_DECIMAL &&
                 v->type != KL_T_EMBEDDING;
     if (c->type.id == KL_T_EMBEDDING && !v->null) {
@@ -52,7 +52,7 @@ static enum kl_rc generated_text(struct kl_eval *ev, const char *text, struct kl
         return kl_sql__no_room(err);
     }
     *ret = kl_val_text(s);
-    ret->flags = KL_VAL_UNKNOWN; /* takes the column's type: UUID_V7() for a UUID column */
+    ret->flags = KL_VAL_UNKNOWN; /* untyped, so that UUID_V7() can be cast to a UUID column */
     return KL_OK;
 }
 
@@ -120,6 +120,8 @@ static const struct kl_expr *default_of(const struct kl_plan *plan, size_t col) 
     return plan->write->defaults ? plan->write->defaults[col] : NULL;
 }
 
+/* Fills the columns that have no explicit value with their defaults, and checks every column against its NOT NULL
+ * constraint and declared type. */
 static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given, size_t number, struct kl_eval *ev,
     struct kl_val *vals, struct kl_err *err) {
     const struct kl_table *t = plan->table;
@@ -162,7 +164,7 @@ enum kl_rc kl_sql_insert_row(
     if (!given) {
         return kl_sql__no_room(err);
     }
-    /* Row r of a collapsed list has its own stretch of values, derived ones included. */
+    /* Each row of a collapsed VALUES list has its own range of values, including the derived ones. */
     size_t width = b->plan->n_values + b->plan->n_derived;
     bool collapsed = b->plan->insert->n_rows == 1 && b->n_rows > 1;
     row.params = collapsed ? b->vals + r * width : b->vals;
@@ -196,21 +198,22 @@ enum kl_rc kl_sql_insert_given(const struct kl_bound *b, const struct kl_val *gi
             continue;
         }
         vals[col] = given[i];
-        vals[col].flags |= files && given[i].type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* read as a literal would be */
+        /* Strings from data files are parsed like untyped literals. */
+        vals[col].flags |= files && given[i].type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0;
         KL_TRY(to_column(&t->cols[col], ev, &vals[col], err));
         is_given[col] = true;
     }
     return missing_columns(b->plan, is_given, number, ev, vals, err);
 }
 
-/* ---- new values of a row ---- */
+/* ---- updating a row ---- */
 enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(not_null(c, &v, 0, err));
     KL_TRY(fit_declared(c, &v, err));
     bool same = kl_val_same(val, &v);
-    if (c->pk_pos > 0 && !same) { /* ORMs write whole rows back, with the keys that they have */
+    if (c->pk_pos > 0 && !same) { /* Assigning an unchanged key is allowed, because ORMs write back whole rows. */
         return kl_fail(err, KL_E_EXEC, "UPDATE cannot modify primary key column '%s'", c->name);
     }
     *changed |= !same;
@@ -218,7 +221,8 @@ enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct k
     return KL_OK;
 }
 
-/* exprs[i] NULL: DEFAULT. given: the values, or NULL to evaluate exprs. */
+/* A list of SET assignments. A NULL element of exprs means DEFAULT. If `values` is not NULL, it holds precomputed
+ * results of the other expressions. */
 struct assignments {
     size_t n;
     const uint16_t *cols;
@@ -226,6 +230,7 @@ struct assignments {
     const struct kl_val *given;
 };
 
+/* Applies the assignments to vals, and sets *ret_changed to whether any value changed. */
 static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignments *a, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err) {
     bool changed = false;
