@@ -1,20 +1,21 @@
-/* The expression tree: leaves, what every node has in common, folding, and the questions that
- * callers ask of a tree.
+/* The expression tree: leaf nodes, code shared by all nodes, constant folding, and accessors.
  *
- * A node is a function pointer, a type and its arguments. Builders (expr_*.c, func.c, like.c) work
- * bottom-up: each resolves types, inserts casts, makes a node with kl_expr__node and hands it out
- * through kl_expr__finish, which replaces an immutable node over constants by its value.
+ * A node consists of an evaluation function, a type and its arguments. The builders (expr_*.c, func.c, like.c) work
+ * bottom-up. Each one resolves types, inserts casts, creates a node with kl_expr__node, and returns it through
+ * kl_expr__finish, which replaces an immutable node over constants by its value.
  *
- * Invariants: an evaluated value has the id of its node's type, also when it is NULL; only a
- * constant and a parameter can be of unknown type (KL_T_NULL), every other builder gives them a
- * type. A decimal's scale is that of the value, its node's type says the widest. A built node never
- * changes, so any number of threads may evaluate it. */
+ * Invariants:
+ * - An evaluated value has the type ID of its node, even if it is NULL.
+ * - Only constants and parameters can be untyped (KL_T_NULL); every other builder gives them a type.
+ * - A decimal value has its own scale; the node's type gives the maximum.
+ * - A built node never changes, so any number of threads may evaluate it. */
 #include "sql/expr/node.h"
 #include "types/pg_type.h"
 
-#define MAX_SIZE 1000000 /* nodes; forms that share an operand, such as a row before IN, multiply when nested */
-#define LARGE_SIZE 256   /* the cost of a smaller expression is covered by the limits on the number of rows */
-#define NODE_STEPS 8     /* for evaluating one node */
+/* maximum expanded node count; forms that share an operand, such as a row before IN, multiply when nested */
+#define MAX_SIZE 1000000
+#define LARGE_SIZE 256 /* expressions up to this many nodes are not charged, because row limits bound their cost */
+#define NODE_STEPS 8   /* CPU steps charged for evaluating one node */
 
 struct kl_type kl_expr_type(const struct kl_expr *e) {
     return e->type;
@@ -50,7 +51,8 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     unsigned deepest = 0;
     uint64_t size = 1;
     for (size_t i = 0; i < n; i++) {
-        if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) { /* it would be taken for a text */
+        if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) {
+            /* An array is represented as TEXT, and would be mistaken for a string. */
             return kl_fail(err, KL_E_UNSUPPORTED, "an array is not supported here");
         }
         e->args[i] = args[i];
@@ -62,7 +64,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
         return kl_fail(err, KL_E_TOO_LARGE, "expression is too large: it expands to more than %d nodes", MAX_SIZE);
     }
     e->size = (uint32_t)size;
-    /* A cast that we insert ourselves is not the author's nesting. */
+    /* Casts do not count toward the nesting limit, because the builder inserts them implicitly. */
     e->depth = (uint16_t)(deepest + (kind != KL_EXPR_KIND_CAST));
     if (e->depth > KL_EXPR_MAX_DEPTH || b->depth > KL_EXPR_MAX_DEPTH) {
         return too_deep(err);
@@ -87,6 +89,7 @@ static enum kl_rc eval_slot(const struct kl_expr *e, struct kl_eval *ev, struct 
     return KL_OK;
 }
 
+/* Evaluates a parameter node, and verifies that the value has the type that the plan expects. */
 static enum kl_rc eval_param(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     if (e->index >= ev->n_params) {
         return kl_fail(err, KL_E_INVALID_PARAMETER, "there is no value for parameter $%u", e->index + 1);
@@ -96,7 +99,7 @@ static enum kl_rc eval_param(const struct kl_expr *e, struct kl_eval *ev, struct
         *ret = kl_val_null(e->type.id);
         return KL_OK;
     }
-    /* An open parameter (a cell of VALUES) passes through as it is: assignment casts it. */
+    /* An untyped parameter (a cell of VALUES) is returned unchanged, because the assignment casts it. */
     if (e->type.id != KL_T_NULL && ret->type != e->type.id) {
         return kl_fail(err, KL_E_INTERNAL, "parameter $%u is %s, the plan expects %s", e->index + 1,
             kl_type_ops(ret->type)->name, kl_type_ops(e->type.id)->name);
@@ -106,7 +109,7 @@ static enum kl_rc eval_param(const struct kl_expr *e, struct kl_eval *ev, struct
 
 static struct kl_type type_of(const struct kl_val *v) {
     struct kl_type t = {.id = v->flags & KL_VAL_UNKNOWN ? KL_T_NULL : v->type};
-    if (v->type == KL_T_DECIMAL) { /* as wide as that of a parameter with this value */
+    if (v->type == KL_T_DECIMAL) { /* Use the same precision that a parameter with this value would get. */
         __int128 dec = v->null ? 0 : kl_val_dec(v), limit = 1000000000000000000;
         t.scale = v->scale;
         t.precision = !v->null && v->scale <= 18 && dec < limit && dec > -limit ? 18 : 38;
@@ -136,7 +139,7 @@ enum kl_rc kl_expr_param(
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_PARAM, type, NULL, 0, &e, err));
     e->eval = eval_param;
     e->index = index;
-    /* What has a type was a literal, and those are no NULLs, unless the caller gave it. */
+    /* A typed parameter replaces a literal and so is never NULL, unless the client supplied it. */
     bool nullable = b->given_params || type.id == KL_T_NULL;
     e->flags = KL_EXPR_STATEMENT | (nullable ? KL_EXPR_NULLABLE : 0);
     *ret = e;
@@ -179,7 +182,7 @@ static bool over_constants(const struct kl_expr *e) {
     return true;
 }
 
-/* Of another value for each row. */
+/* Returns true if the expression may have a different value for each row. */
 static bool varies(const struct kl_expr *e) { return e->flags & (KL_EXPR_VOLATILE | KL_EXPR_ROW); }
 
 bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
@@ -198,11 +201,13 @@ bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
     }
 }
 
+/* Evaluates the row-independent arguments of a strict node first. If one is NULL, returns NULL without evaluating the
+ * others; otherwise calls e->rest. */
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
-        /* A column of an outer query varied when e was built. Evaluating it here too would double the work of each
-         * level of a chain. */
+        /* Skip outer parameters, which counted as varying columns when e was built. Evaluating them here too would
+         * double the work at each level of a chain. */
         if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_GIVEN || !kl_expr__is_strict(e, i)) {
             continue;
         }
@@ -226,8 +231,9 @@ static struct kl_expr *const_of(struct kl_expr_builder *b, struct kl_expr *e, co
     return folded;
 }
 
-/* PostgreSQL works out what no row has a part in when it plans, and a NULL there ends what is strict.
- * Here it may stand on the values of the statement, which come later: then it is evaluated first. */
+/* Short-circuits a strict node that has a row-independent NULL argument. PostgreSQL does this by constant folding at
+ * plan time. Here the argument may depend on the statement's values, which are not known yet, so in that case the node
+ * evaluates it first at run time. */
 static struct kl_expr *finish_strict(struct kl_expr_builder *b, struct kl_expr *e) {
     bool null = false, maybe_null = false, fixed_work = false, row_work = false;
     for (uint32_t i = 0; i < e->n_args; i++) {
@@ -238,7 +244,7 @@ static struct kl_expr *finish_strict(struct kl_expr_builder *b, struct kl_expr *
         fixed_work |= !varies(arg) && arg->n_args > 0;
         row_work |= varies(arg) && arg->n_args > 0;
     }
-    /* A condition on a column stays: `id = NULL` finds its rows, none, by the key. */
+    /* Do not fold a condition on a plain column, so that `id = NULL` still uses the key to find no rows. */
     if (null && !fixed_work && (row_work || e->type.id != KL_T_BOOLEAN)) {
         struct kl_val v = kl_val_null(e->type.id);
         return const_of(b, e, &v);
@@ -267,7 +273,7 @@ struct kl_expr *kl_expr__finish(struct kl_expr_builder *b, struct kl_expr *e) {
     return e->eval(e, &ev, &v, NULL) == KL_OK ? const_of(b, e, &v) : e;
 }
 
-/* ---- operators by spelling ---- */
+/* ---- operator spellings ---- */
 
 static const struct {
     const char *text;

@@ -1,11 +1,12 @@
-/* + - * / % ^, unary minus and plus on numbers, and text concatenation: how operand types resolve,
- * as in PostgreSQL.
+/* Arithmetic on numbers (+ - * / % ^, unary minus and unary plus), and string concatenation. Operand types are resolved
+ * as in PostgreSQL:
  *
- *   integer op integer     the wider of the two; an integer literal is BIGINT
- *   real op real           real; any other mixture with a floating point side: double
- *   decimal op decimal or integer: decimal
- *   ^                      double
- *   an untyped literal takes the type of the other side */
+ *   integer op integer              the wider type; an integer literal is BIGINT
+ *   real op real                    real; any other combination with a floating-point operand is double
+ *   decimal op decimal or integer   decimal
+ *   ^                               double
+ *
+ * An untyped literal takes the type of the other operand. */
 #include "sql/expr/node.h"
 
 #include <math.h>
@@ -29,6 +30,7 @@ static enum kl_rc eval_float(const struct kl_expr *e, struct kl_eval *ev, struct
     return kl_expr__float_op(e->type.id, e->op, kl_expr__to_double(&a), kl_expr__to_double(&b), ret, err);
 }
 
+/* Evaluates +, -, *, / or % with a decimal result. */
 static enum kl_rc eval_dec(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
     struct kl_dec x = kl_expr__to_dec(&a), y = kl_expr__to_dec(&b);
@@ -54,6 +56,7 @@ static enum kl_rc eval_pow(const struct kl_expr *e, struct kl_eval *ev, struct k
     return KL_OK;
 }
 
+/* Evaluates unary plus or minus on a number. */
 static enum kl_rc eval_sign(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     if (ret->null || e->op == KL_OP_PLUS) {
@@ -87,6 +90,7 @@ static struct kl_type as_decimal(struct kl_type t) {
     }
 }
 
+/* Returns the precision and scale of a decimal operation's result, both limited to 38 digits. */
 static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, struct kl_type r) {
     struct kl_type a = as_decimal(l), b = as_decimal(r), t = {.id = KL_T_DECIMAL, .precision = 38};
     int wider = KL_MAX(a.scale, b.scale), scale = wider, precision = 38;
@@ -97,7 +101,8 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
         precision = a.precision + b.precision;
     } else if (op == KL_OP_DIV) {
         scale = KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
-    } else if (op == KL_OP_MOD && a.precision && b.precision) { /* no more than either side */
+    } else if (op == KL_OP_MOD && a.precision && b.precision) {
+        /* A remainder never exceeds either operand in magnitude. */
         precision = KL_MIN(a.precision - a.scale, b.precision - b.scale) + wider;
     }
     t.scale = (uint8_t)KL_MIN(scale, 38);
@@ -107,6 +112,8 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
 
 static int int_rank(uint8_t id) { return id == KL_T_SMALLINT ? 1 : id == KL_T_INT ? 2 : 3; }
 
+/* Selects the result type and evaluation function of a binary operator on numbers. Returns false for % on
+ * floating-point operands, which is not defined. */
 static bool number_result(
     enum kl_expr_opcode op, struct kl_type l, struct kl_type r, struct kl_type *ret, kl_expr_eval_fn **ret_eval) {
     bool floats = l.id == KL_T_DOUBLE || l.id == KL_T_FLOAT || r.id == KL_T_DOUBLE || r.id == KL_T_FLOAT;
@@ -167,7 +174,7 @@ enum kl_rc kl_expr__arith(struct kl_expr_builder *b, enum kl_expr_opcode op, str
     return op_node(b, op, type, args, 2, eval, ret, err);
 }
 
-/* ---- || ---- */
+/* ---- concatenation ---- */
 
 static enum kl_rc eval_concat(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();

@@ -1,15 +1,14 @@
-/* Casts and coercion.
+/* Casts and implicit coercion.
  *
- * An untyped literal takes the type of what it meets: a constant is parsed here and now (a bad one
- * is an error about the statement, as in PostgreSQL), a parameter becomes a value derived once a
- * statement. Everything else becomes a cast node. Where PostgreSQL's numeric would keep the scale
- * of each value, the cast to DECIMAL keeps it too (eval_to_numeric); only a cast that someone wrote
- * rounds to its declared scale. */
+ * An untyped literal takes the type that its context requires. A constant is parsed while building, so an invalid one
+ * fails the statement, as in PostgreSQL. A parameter becomes a derived value that is cast once per statement.
+ * Everything else gets a cast node. An implicit cast to DECIMAL preserves the scale of each value (eval_to_numeric), as
+ * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale. */
 #include "sql/expr/node.h"
 
 /* ---- evaluating ---- */
 
-/* Evaluates the operand of a cast that reads all of it, and charges it by its length. */
+/* Evaluates the operand of a cast that reads the whole value, and charges CPU steps for its length. */
 static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     return ret->null ? KL_OK : kl_eval_charge(ev, ret->len, err);
@@ -25,7 +24,7 @@ static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct 
     return kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }
 
-/* TRY_CAST: NULL for a value that cannot be cast. */
+/* Evaluates TRY_CAST, which returns NULL if the value cannot be cast. */
 static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     struct kl_err why = {0};
@@ -40,7 +39,8 @@ static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, str
     return KL_OK;
 }
 
-/* Integers that always fit, text under another of its names, the two names of a point in time. */
+/* Evaluates a cast that changes only the type ID, such as widening an integer, converting a text-like type to TEXT, or
+ * converting between TIMESTAMP and DATETIME. */
 static enum kl_rc eval_relabel(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     ret->type = e->type.id;
@@ -53,6 +53,7 @@ static enum kl_rc bad_number(struct kl_slice s, struct kl_err *err) {
     return kl_fail(err, KL_E_TYPE, "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
 }
 
+/* Converts an integer, decimal or string to a decimal with the value's own scale. */
 static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
     if (kl_type_is_integer(v->type)) {
         *ret = kl_val_decimal(v->i, 0);
@@ -80,7 +81,7 @@ static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, s
     return to_numeric(&v, ret, err);
 }
 
-/* Where decimals of several scales meet, each result has the scale of their common type. */
+/* Rescales a decimal to the common type of several results, such as the branches of a CASE. */
 static enum kl_rc eval_to_scale(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
@@ -109,7 +110,7 @@ static enum kl_rc at(enum kl_rc rc, int position, struct kl_err *err) {
     return rc;
 }
 
-/* An untyped constant that meets a type. */
+/* Parses an untyped constant as type `to`. A decimal is rounded to the type's scale only if `exact` is set. */
 static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, bool exact, int position,
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_val v = kl_val_null(to.id);
@@ -137,7 +138,7 @@ void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct k
     }
 }
 
-/* An untyped parameter that meets a type. */
+/* Gives an untyped parameter the type `to`, as a derived value if possible and otherwise with a cast node. */
 static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, bool exact, int position,
     struct kl_expr **ret, struct kl_err *err) {
     kl_expr_expect(b, e, to);
@@ -188,8 +189,7 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
     return cast_node(b, e, to, numeric ? eval_to_numeric : eval_cast, ret, err);
 }
 
-/* Whether PostgreSQL has an explicit cast between two types (the other way round where it matters).
- */
+/* Returns true if PostgreSQL has an explicit cast from one type to the other. The direction matters for some pairs. */
 static bool castable(struct kl_type from, struct kl_type to) {
     uint8_t f = from.id, t = to.id;
     if (f == t || kl_type_is_text(f) || t == KL_T_TEXT) {
@@ -209,7 +209,8 @@ static bool castable(struct kl_type from, struct kl_type to) {
     return (f == KL_T_TIME && t == KL_T_INTERVAL) || (f == KL_T_INTERVAL && t == KL_T_TIME);
 }
 
-/* The same expression, which clients see as another type. It needs no cast, so an index still serves it. */
+/* Replaces *e with a copy that reports a different PostgreSQL type to clients. No cast node is added, so an index can
+ * still be used. */
 static enum kl_rc shown_as(struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
     struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!copy) {
@@ -232,8 +233,8 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
     }
-    /* A decimal's static scale is an upper bound only, so a written cast to the same type still
-     * rounds, except on a column. */
+    /* A decimal's static scale is only an upper bound, so an explicit cast to the same type must still round, unless
+     * the operand is a column. */
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;
     if (same_type(arg->type, to) && !dynamic) {
         *ret = arg;
@@ -264,7 +265,7 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
     return KL_OK;
 }
 
-/* ---- where several results meet ---- */
+/* ---- common type of several expressions ---- */
 
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *what, int position,
     struct kl_type *ret, struct kl_err *err) {

@@ -1,9 +1,9 @@
-/* Comparisons: = <> < <= > >= of values and of rows, IS DISTINCT FROM, BETWEEN (IN is in expr_in.c).
+/* Comparisons: = <> < <= > >= on values and rows, IS DISTINCT FROM, and BETWEEN. IN is in expr_in.c.
  *
- * Two types resolve once, at build time, to one function over two non-NULL values. Integers, texts
- * and doubles have their own; integers against decimals compare exactly; as soon as one side is
- * floating point both are compared as doubles, as PostgreSQL does (NaN equals itself and is above
- * everything). */
+ * Each pair of types is resolved at build time to a function that compares two non-NULL values. Integers, strings and
+ * doubles have specialized functions, and integers are compared with decimals exactly. If either side is
+ * floating-point, both are compared as doubles, as in PostgreSQL, where NaN equals itself and is greater than all other
+ * values. */
 #include "sql/expr/node.h"
 
 #include <math.h>
@@ -65,7 +65,8 @@ kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b) {
     }
 }
 
-/* A parameter that came as a number or boolean beside a text: clients do not know the column. */
+/* Casts a numeric or boolean client parameter to TEXT if it is compared with text, because clients do not know the
+ * column's type. */
 static enum kl_rc number_as_text(
     struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *beside, int position, struct kl_err *err) {
     uint8_t id = (*e)->type.id;
@@ -76,7 +77,8 @@ static enum kl_rc number_as_text(
     return kl_expr__coerce(b, *e, KL_TYPE(TEXT), position, e, err);
 }
 
-/* auth.uid() beside a UUID. An account whose id is no UUID is equal to none. */
+/* Casts auth.uid() to UUID if it is compared with a UUID. An account ID that is not a UUID becomes NULL, and so matches
+ * nothing. */
 static enum kl_rc uid_as_uuid(
     struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *beside, int position, struct kl_err *err) {
     bool is =
@@ -104,6 +106,7 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
 
 /* ---- = <> < <= > >= ---- */
 
+/* Returns true if the three-way comparison result c satisfies the operator. */
 static bool holds(unsigned op, int c) {
     switch (op) {
     case KL_OP_EQ:
@@ -121,7 +124,7 @@ static bool holds(unsigned op, int c) {
     }
 }
 
-/* Both sides are evaluated before either is looked at, as PostgreSQL's strict operators are. */
+/* Evaluates both operands before checking either for NULL, as PostgreSQL's strict operators do. */
 #define BOTH_SIDES()                                                                                                   \
     struct kl_val a, b;                                                                                                \
     KL_TRY(e->args[0]->eval(e->args[0], ev, &a, err));                                                                 \
@@ -147,8 +150,8 @@ static bool is_moment(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.id 
 
 static bool is_of_row(const struct kl_expr *e) { return e->flags & KL_EXPR_ROW; }
 
-/* A time of the row and one that only the statement knows, which may come from the clock. As that goes on, it meets
- * the row's when it is the earlier one. */
+/* Compares a row's timestamp with a statement-level timestamp that may come from the clock. If the latter is not later,
+ * the advancing clock will reach the row's timestamp, so the remaining time is recorded in ev->until_change_us. */
 static enum kl_rc eval_cmp_moment(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
     *ret = kl_val_bool(holds(e->op, cmp_int(&a, &b)));
@@ -232,8 +235,8 @@ struct kl_type kl_expr__first_type(struct kl_expr *const *list, size_t n) {
 
 /* ---- BETWEEN ---- */
 
-/* value >= low AND value <= high, the value evaluated once; a false first half leaves the second
- * alone, as AND does. */
+/* Evaluates `value >= low AND value <= high`, computing the value only once. As with AND, the upper bound is not
+ * evaluated if the first comparison is false. */
 static enum kl_rc eval_between(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v, bound;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
@@ -267,7 +270,7 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_GE, &args[0], &args[1], position, &cmps[0], err));
     const struct kl_expr *first = args[0];
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_LE, &args[0], &args[2], position, &cmps[1], err));
-    if (args[0] != first) { /* it has taken the type of the upper bound */
+    if (args[0] != first) { /* The operand was cast to the upper bound's type, so resolve the lower comparison again. */
         KL_TRY(kl_expr__cmp_resolve(b, KL_OP_GE, &args[0], &args[1], position, &cmps[0], err));
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_BETWEEN, KL_TYPE(BOOLEAN), args, 3, &e, err));
@@ -278,9 +281,10 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
     return KL_OK;
 }
 
-/* ---- rows ---- */
+/* ---- row comparisons ---- */
 
-/* The first pair that differs, or has a NULL, decides: what follows is not evaluated. */
+/* Evaluates an ordering comparison of two rows. The first pair that differs or contains a NULL decides the result, and
+ * later pairs are not evaluated. */
 static enum kl_rc eval_rows(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val l, r;
     int c = 0;
@@ -297,6 +301,7 @@ static enum kl_rc eval_rows(const struct kl_expr *e, struct kl_eval *ev, struct 
     return KL_OK;
 }
 
+/* Builds a lexicographic comparison (<, <=, > or >=) of two rows. */
 static enum kl_rc rows_in_order(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *const *l,
     struct kl_expr *const *r, size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **pairs = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n), *e;
@@ -318,7 +323,7 @@ static enum kl_rc rows_in_order(struct kl_expr_builder *b, enum kl_expr_opcode o
     return KL_OK;
 }
 
-/* Equality is that of every pair, joined by AND, so that each can find its index. */
+/* Expands row equality into an AND of the pairs (or inequality into an OR), so that each pair can use an index. */
 enum kl_rc kl_expr_rows(struct kl_expr_builder *b, struct kl_slice text, struct kl_expr *const *l,
     struct kl_expr *const *r, size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     enum kl_expr_opcode op = kl_expr__opcode(text);

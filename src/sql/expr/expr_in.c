@@ -1,12 +1,13 @@
-/* IN (list). A short list is looked through. A long one of constants and parameters is sorted once
- * (constants when the plan is made, parameters at the first row of a statement that has a place for
- * it, see kl_expr__sets_free) and then searched. */
+/* IN (list). A short list is searched linearly. A long list of constants and parameters is sorted once and then
+ * binary-searched. Constants are sorted at plan time. Parameters are sorted at the first row of an execution, provided
+ * that it has ev->sets to hold the result (see kl_expr__sets_free). */
 #include "sql/expr/expr_in.h"
 
 #include <stdlib.h>
 
-#define SET_FROM 8 /* below, looking through is as fast */
+#define SET_FROM 8 /* minimum list length for a sorted set; for shorter lists, a linear search is as fast */
 
+/* Evaluates [NOT] IN by comparing the operand with each list element in turn. */
 static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val a, b;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &a, err));
@@ -42,7 +43,7 @@ struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_
     return set;
 }
 
-/* room: for n_args - 1 values. */
+/* Evaluates the list's elements into a sorted set. `buffer` must have space for n_args - 1 values. */
 static enum kl_rc fill(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *room, struct kl_expr_set *ret, struct kl_err *err) {
     *ret = (struct kl_expr_set){.of = e, .cmp = e->cmps[0], .vals = room};
@@ -68,7 +69,8 @@ bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v) {
     return false;
 }
 
-/* e may be a copy of the node that the set was made for, over other slots. */
+/* Evaluates [NOT] IN by searching a sorted set. e may be a copy of the node that the set was built for, with different
+ * slots. */
 static enum kl_rc eval_with(const struct kl_expr *e, const struct kl_expr_set *set, struct kl_eval *ev,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
@@ -85,6 +87,8 @@ static enum kl_rc eval_const_set(const struct kl_expr *e, struct kl_eval *ev, st
     return eval_with(e, e->set, ev, ret, err);
 }
 
+/* Evaluates [NOT] IN for a list that contains parameters, building its set in ev->sets on first use. Falls back to a
+ * linear search if ev->sets is NULL. */
 static enum kl_rc eval_param_set(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     if (!ev->sets) {
         return eval_in(e, ev, ret, err);
@@ -113,8 +117,8 @@ void kl_expr__sets_free(struct kl_expr_set *sets) {
 
 /* ---- building ---- */
 
-/* All of one type, and one that a single order holds for: args[0] against any of them, and any two
- * of them. */
+/* Returns true if the list can be a sorted set: all elements are constants or parameters of the operand's type, and one
+ * function compares them with the operand and with each other. */
 static bool comparable(struct kl_expr *const *args, kl_expr_cmp_fn *const *cmps, size_t n) {
     bool integers = kl_type_is_integer(args[0]->type.id);
     for (size_t i = 0; i < n; i++) {
@@ -128,6 +132,8 @@ static bool comparable(struct kl_expr *const *args, kl_expr_cmp_fn *const *cmps,
     return true;
 }
 
+/* Switches an IN node to a sorted set. The set is built now if all elements are constants, and otherwise once per
+ * execution. */
 static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct kl_err *err) {
     for (uint32_t i = 1; i < e->n_args; i++) {
         if (e->args[i]->kind != KL_EXPR_KIND_CONST) {
@@ -146,7 +152,8 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
     return KL_OK;
 }
 
-/* For an argument whose type depends on the element beside it, as that of auth.uid() does. */
+/* Builds IN as separate comparisons, for an operand whose type depends on the element that it is compared with, such as
+ * auth.uid(). */
 static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);

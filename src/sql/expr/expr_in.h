@@ -1,21 +1,24 @@
-/* The values of an IN list or of an array, sorted. Those that come of parameters are listed in kl_eval.sets. */
+/* Sorted sets of the values in an IN list or an array. Sets that are built from parameters are linked into
+ * kl_eval.sets. */
 #ifndef KL_SQL_EXPR_EXPR_IN_H
 #define KL_SQL_EXPR_EXPR_IN_H
 
 #include "sql/expr/node.h"
 
-struct kl_expr_set { /* one block of the heap, if it is in a list */
+struct kl_expr_set { /* A set that is linked into a list is a single heap allocation. */
     struct kl_expr_set *next;
     const struct kl_expr *of;
     kl_expr_cmp_fn *cmp;
-    struct kl_val *vals; /* no NULL */
+    struct kl_val *vals; /* the non-NULL values */
     size_t n;
     bool has_null;
 };
 
+/* Sorts the set's values with set->cmp. */
 void kl_expr_set__sort(struct kl_expr_set *set);
+/* Returns true if the sorted set contains v, which must not be NULL. */
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v);
-/* What ev has kept for that node; NULL. */
+/* Returns the set in ev->sets that was built for the specified node, or NULL. */
 struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *of);
 
 #endif

@@ -1,11 +1,11 @@
-/* AND, OR, NOT, IS tests and CASE: three-valued logic with PostgreSQL's order of evaluation, left
- * to right, stopping as soon as the result is known, so that an error further right is not raised.
- */
+/* AND, OR, NOT, IS tests and CASE, with three-valued logic. As in PostgreSQL, arguments are evaluated from left to
+ * right until the result is known, so errors in later arguments are not raised. */
 #include "sql/expr/node.h"
 
 /* ---- AND, OR, NOT ---- */
 
-/* AND stops at FALSE, OR at TRUE; a NULL on the way makes the rest at best NULL. */
+/* Evaluates AND, which stops at the first FALSE, or OR, which stops at the first TRUE. If no argument decides the
+ * result and any is NULL, the result is NULL. */
 static enum kl_rc eval_and_or(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     bool decisive = e->op == KL_EXPR_OR, unknown = false;
     struct kl_val v;
@@ -53,6 +53,7 @@ enum kl_rc kl_expr_logic(struct kl_expr_builder *b, enum kl_expr_bool op, struct
 
 /* ---- IS ---- */
 
+/* Evaluates an IS [NOT] NULL, TRUE, FALSE or UNKNOWN test. The result is never NULL. */
 static enum kl_rc eval_is(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
@@ -106,6 +107,7 @@ static enum kl_rc case_result(
     return e->args[arg]->eval(e->args[arg], ev, ret, err);
 }
 
+/* Evaluates CASE: returns the result of the first matching branch, otherwise the ELSE value, otherwise NULL. */
 static enum kl_rc eval_case(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val operand = {0}, v;
     uint32_t first = e->has_operand, end = e->n_args - e->has_else;
@@ -127,6 +129,8 @@ static enum kl_rc eval_case(const struct kl_expr *e, struct kl_eval *ev, struct 
     return KL_OK;
 }
 
+/* Resolves the types of the WHEN conditions. With an operand, finds the comparison function for each; without one,
+ * requires them to be boolean. */
 static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **operand, struct kl_expr **conds, size_t n,
     kl_expr_cmp_fn **cmps, int position, struct kl_err *err) {
     if (*operand && kl_expr__is_unknown(*operand)) {
@@ -140,7 +144,8 @@ static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **op
         if (*operand) {
             const struct kl_expr *before = *operand;
             KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[i], position, &cmps[i], err));
-            for (size_t k = 0; *operand != before && k < i; k++) { /* it has taken the type of this one */
+            for (size_t k = 0; *operand != before && k < i; k++) {
+                /* If the operand was cast for this condition, resolve the earlier comparisons again. */
                 KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[k], position, &cmps[k], err));
             }
         } else {

@@ -1,10 +1,9 @@
-/* Arithmetic on plain numbers, without any notion of expressions.
+/* Arithmetic on numeric values, independent of the expression tree.
  *
- * Decimals hold at most 38 digits where PostgreSQL's numeric holds any number. The rules: sum and
- * difference have the wider scale, a product the sum of the scales, a quotient the scale that
- * PostgreSQL would choose (at least 16 significant digits), a remainder the wider scale. When such
- * a result would need more than 38 digits, its scale shrinks (half away from zero) until it fits;
- * only when the integer part alone does not fit is it out of range. */
+ * Decimals have at most 38 digits, whereas PostgreSQL's numeric is unlimited. Sums, differences and remainders have the
+ * larger scale of the operands. A product has the sum of the scales, and a quotient has the scale that the caller
+ * requests (see KL_DEC_QUOTIENT_SCALE). If a result would need more than 38 digits, its scale is reduced, rounding half
+ * away from zero, until it fits. It is out of range only if the integer part alone does not fit. */
 #include "sql/expr/node.h"
 
 #include <math.h>
@@ -43,7 +42,7 @@ enum kl_rc kl_expr__int_op(
         if (b == 0) {
             return kl_expr__div_zero(err);
         }
-        if (b == -1) { /* the one divisor that can overflow, and trap */
+        if (b == -1) { /* Handle -1 separately, because INT64_MIN / -1 overflows and traps. */
             over = op == KL_OP_DIV && __builtin_sub_overflow((int64_t)0, a, &v);
         } else {
             v = op == KL_OP_DIV ? a / b : a % b;
@@ -68,7 +67,7 @@ static enum kl_rc float_range(bool overflow, struct kl_err *err) {
 enum kl_rc kl_expr__float_op(
     uint8_t type, enum kl_expr_opcode op, double a, double b, struct kl_val *ret, struct kl_err *err) {
     double v = 0;
-    bool may_vanish = false; /* a zero result of operands that are not zero lost everything */
+    bool may_vanish = false; /* whether a zero result means underflow */
     switch (op) {
     case KL_OP_ADD:
         v = a + b;
@@ -91,7 +90,7 @@ enum kl_rc kl_expr__float_op(
         KL_UNREACHABLE();
     }
     if (type == KL_T_FLOAT) {
-        v = (float)v; /* rounding twice is harmless: a double has more than twice the digits of a float */
+        v = (float)v; /* double rounding is harmless, because a double has more than twice a float's precision */
     }
     if (isinf(v) && !isinf(a) && !isinf(b)) {
         return float_range(true, err);
@@ -151,7 +150,7 @@ static struct u256 mul_wide(u128 a, u128 b) {
     return r;
 }
 
-/* Schoolbook, bit by bit; d < 2^127, so that the doubled remainder fits. */
+/* Divides n by d using binary long division. d must be below 2^127, so that the doubled remainder fits in 128 bits. */
 static struct u256 div_wide(struct u256 n, u128 d, u128 *ret_rem) {
     if (n.hi == 0) {
         *ret_rem = n.lo % d;
@@ -171,8 +170,7 @@ static struct u256 div_wide(struct u256 n, u128 d, u128 *ret_rem) {
     return q;
 }
 
-/* n / 10^drop, half up. Cutting digits off first never moves a value across the half of a later
- * cut. */
+/* Returns n / 10^drop, rounded half up. Truncating the lowest digits first does not affect the final rounding. */
 static struct u256 drop_digits(struct u256 n, int drop) {
     u128 rem;
     while (drop > DIGITS) {
@@ -194,7 +192,8 @@ static struct u256 drop_digits(struct u256 n, int drop) {
 
 static bool fits(struct u256 n) { return n.hi == 0 && n.lo < pow10_of(DIGITS); }
 
-/* Gives n (at `scale`) the largest scale, at most 38, at which it has at most 38 digits. */
+/* Stores n, which has the specified scale, as a decimal with the largest scale (at most 38) at which it fits in 38
+ * digits. Fails if the integer part does not fit. */
 static enum kl_rc settle(struct u256 n, int scale, bool negative, struct kl_val *ret, struct kl_err *err) {
     for (int drop = KL_MAX(0, scale - DIGITS); drop <= scale; drop++) {
         struct u256 cut = drop_digits(n, drop);
@@ -248,7 +247,7 @@ enum kl_rc kl_expr__dec_mul(struct kl_dec a, struct kl_dec b, struct kl_val *ret
     return settle(mul_wide(magnitude(a.v), magnitude(b.v)), a.scale + b.scale, (a.v < 0) != (b.v < 0), ret, err);
 }
 
-/* A quotient that does not have 38 digits at the wanted scale gets the largest at which it has. */
+/* Reduces the scale if the quotient would exceed 38 digits at the requested scale. */
 enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, struct kl_val *ret, struct kl_err *err) {
     if (b.v == 0) {
         return kl_expr__div_zero(err);
@@ -267,7 +266,7 @@ enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, st
         q = q * pow10_of(step) + next.lo;
         more -= step;
     }
-    q += rem >= divisor - rem; /* half away from zero */
+    q += rem >= divisor - rem; /* round half away from zero */
     if (scale < 0) {
         return kl_expr__out_of_range(KL_T_DECIMAL, err);
     }
@@ -286,8 +285,8 @@ enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret
         div_wide(value, divisor.lo, &rem);
         return settle((struct u256){.lo = rem}, scale, a.v < 0, ret, err);
     }
-    /* The divisor was widened past 38 digits, so a.scale == scale and it is larger than the value.
-     */
+    /* Rescaling took the divisor past 38 digits. The dividend was therefore not rescaled and is smaller, so it is the
+     * remainder. */
     return settle(value, scale, a.v < 0, ret, err);
 }
 

@@ -1,5 +1,5 @@
-/* An expression as SQL, for EXPLAIN and messages: operators in parentheses, casts as ::type,
- * columns by the names given, else as their slot (#0), parameters as $1. */
+/* Prints expressions as SQL, for EXPLAIN and messages. Operators are parenthesized, casts appear as ::type, and
+ * parameters as $1. Columns appear by name if names are supplied, and otherwise by slot number, as in #0. */
 #include "sql/expr/node.h"
 #include "sql/expr/print.h"
 
@@ -44,6 +44,7 @@ static void print_is(const struct kl_expr *e, const struct kl_expr_names *s, str
     kl_buf_printf(out, " IS %s", names[e->op]);
 }
 
+/* Prints a CASE expression with its optional operand and ELSE branch. */
 static void print_case(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     kl_buf_puts(out, "CASE");
     uint32_t first = e->has_operand, end = e->n_args - e->has_else;
@@ -84,6 +85,7 @@ static void print_rows(const struct kl_expr *e, const struct kl_expr_names *s, s
     }
 }
 
+/* Prints a function call. Functions that implement operators starting with - or ? are printed in infix form. */
 static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     char first = e->func->name[0];
     if (first == '-' || first == '?') {
@@ -94,13 +96,14 @@ static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, s
         kl_buf_putc(out, ')');
         return;
     }
-    bool has_type = strncmp(e->func->name, "_enum_", 6) == 0; /* as a last argument, which nobody wrote */
+    /* enum functions have an implicit last argument for the type */
+    bool has_type = strncmp(e->func->name, "_enum_", 6) == 0;
     kl_buf_printf(out, "%s(", e->func->name);
     print_list(e, s, 0, e->n_args - has_type, ", ", out);
     kl_buf_putc(out, ')');
 }
 
-/* Of a long embedding the first numbers are enough to know it by. */
+/* Prints a constant. A long embedding is abbreviated to its first three numbers. */
 static void print_value(const struct kl_val *v, struct kl_buf *out) {
     float first[3];
     if (v->null || v->type != KL_T_EMBEDDING || v->len <= 2 * sizeof(first)) {
@@ -112,6 +115,7 @@ static void print_value(const struct kl_val *v, struct kl_buf *out) {
         v->len / sizeof(float));
 }
 
+/* Prints any expression node, with parentheses around operators. */
 static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     switch ((enum kl_expr_kind)e->kind) {
     case KL_EXPR_KIND_CONST:

@@ -1,4 +1,4 @@
-/* ~ and its relatives. */
+/* The regular expression operators ~, !~, ~* and !~*. */
 #include "sql/expr/node.h"
 #include "sql/regex/regex.h"
 
@@ -9,7 +9,7 @@ enum kl_rc kl_expr__check_regex(
         return KL_OK;
     }
     enum kl_rc rc = kl_regex_get(kl_expr__folding(b), kl_val_slice(&pattern->value), flags, &ignored, err);
-    return rc == KL_E_UNSUPPORTED ? rc : KL_OK; /* any other error is that of the row */
+    return rc == KL_E_UNSUPPORTED ? rc : KL_OK; /* any other error is raised when a row is evaluated */
 }
 
 static enum kl_rc eval_regex(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -32,7 +32,7 @@ enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, str
     unsigned op = fold ? negate ? KL_OP_NOT_IREGEX : KL_OP_IREGEX : negate ? KL_OP_NOT_REGEX : KL_OP_REGEX;
     struct kl_expr *args[2] = {l, r}, *e;
     KL_TRY(kl_expr__want_text(b, op, args, position, err));
-    /* Found out now, so that another executor can take the statement. */
+    /* Detect an unsupported pattern now, so that another executor can run the statement. */
     KL_TRY(kl_expr__check_regex(b, args[1], fold ? KL_REGEX_FOLD : 0, err));
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_REGEX, KL_TYPE(BOOLEAN), args, 2, &e, err));
     e->negate = negate;

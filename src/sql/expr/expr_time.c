@@ -1,8 +1,8 @@
-/* + and - on dates, times, timestamps and intervals; * and / on intervals. PostgreSQL's operators and no others:
+/* Arithmetic on dates, times, timestamps and intervals. Only PostgreSQL's operators are supported:
  *
  * - date +- integer = date; date - date = integer; date +- interval = timestamp; date + time = timestamp
  * - timestamp +- interval; timestamp - timestamp = interval of days and time
- * - time +- interval = time, which wraps; time - time = interval
+ * - time +- interval = time, wrapping at midnight; time - time = interval
  * - interval +- interval; interval * number; interval / number; - interval */
 #include "sql/expr/node.h"
 
@@ -36,7 +36,7 @@ static double to_microsecond(double v) { return rint(v * 1e6) / 1e6; }
 
 static bool in_int32(double v) { return !isnan(v) && v >= INT32_MIN && v <= INT32_MAX; }
 
-/* Fractions of months become days (of 30 a month), fractions of days time. */
+/* Converts fractional months to days (at 30 days per month), and fractional days to time. */
 enum kl_rc kl_expr__interval_scale(
     struct kl_interval a, double factor, bool divide, struct kl_val *ret, struct kl_err *err) {
     if (divide && factor == 0) {
@@ -65,7 +65,7 @@ enum kl_rc kl_expr__interval_scale(
     return KL_OK;
 }
 
-/* ---- evaluating: one function an operator, arguments in the order of the table below ---- */
+/* ---- evaluating: one function per operator, with operands in the order of the `rules` table ---- */
 
 #define OPERANDS()                                                                                                     \
     struct kl_val a, b;                                                                                                \
@@ -173,10 +173,10 @@ static enum kl_rc eval_negate(const struct kl_expr *e, struct kl_eval *ev, struc
     return KL_OK;
 }
 
-/* ---- resolving ---- */
+/* ---- resolving operators ---- */
 
-/* Classes: D date, P timestamp or datetime, t time, v interval, i integer, n number, ? untyped, -
- * anything else. */
+/* Returns the type class of an operand: D for date, P for timestamp or datetime, t for time, v for interval, i for
+ * integer, n for another number, ? for untyped, and - for anything else. */
 static char class_of(const struct kl_expr *e) {
     switch (e->type.id) {
     case KL_T_DATE:
@@ -195,8 +195,8 @@ static char class_of(const struct kl_expr *e) {
     }
 }
 
-/* What an untyped operand becomes: the other side's type when such an operator exists, else the
- * only candidate. */
+/* Returns the type for an untyped operand: the other operand's type if such an operator exists, and otherwise the only
+ * candidate. Returns KL_T_NULL if there is no unique choice. */
 static struct kl_type untyped_becomes(enum kl_expr_opcode op, const struct kl_expr *other) {
     switch (class_of(other)) {
     case 'P':
@@ -205,13 +205,13 @@ static struct kl_type untyped_becomes(enum kl_expr_opcode op, const struct kl_ex
         return op == KL_OP_MUL || op == KL_OP_DIV ? KL_TYPE(DOUBLE) : KL_TYPE(INTERVAL);
     case 'D':
     case 't':
-        return op == KL_OP_SUB ? other->type : KL_TYPE(NULL); /* + has several candidates */
+        return op == KL_OP_SUB ? other->type : KL_TYPE(NULL); /* + is ambiguous for dates and times */
     default:
         return KL_TYPE(NULL);
     }
 }
 
-#define AS_LEFT 0 /* result type of the left operand */
+#define AS_LEFT 0 /* the result has the type of the left operand */
 static const struct {
     char left, right;
     const char *ops;
@@ -233,6 +233,8 @@ static const struct {
     {'v', 'n', "*/", KL_T_INTERVAL, eval_scale},
 };
 
+/* Builds the node for the rule that matches the operator and operand classes, and stores the status in *ret_rc. Returns
+ * false if no rule matches. */
 static bool apply_rule(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
     struct kl_expr **ret, enum kl_rc *ret_rc, struct kl_err *err) {
     char left = class_of(l), right = class_of(r);
@@ -287,7 +289,8 @@ enum kl_rc kl_expr__temporal(struct kl_expr_builder *b, enum kl_expr_opcode op, 
     }
     enum kl_rc rc = KL_OK;
     *ret_match = apply_rule(b, op, l, r, ret, &rc, err);
-    if (!*ret_match && (op == KL_OP_ADD || op == KL_OP_MUL)) { /* these two commute */
+    if (!*ret_match && (op == KL_OP_ADD || op == KL_OP_MUL)) {
+        /* Addition and multiplication are commutative, so also try the operands swapped. */
         *ret_match = apply_rule(b, op, r, l, ret, &rc, err);
     }
     return rc;

@@ -1,19 +1,21 @@
-/* LIKE and ILIKE with a matcher of our own; and the case mapping that ILIKE shares with lower() and
- * upper().
+/* The matcher for LIKE and ILIKE. ILIKE uses the same case mapping as lower() and upper().
  *
- * The matcher is greedy with one place to go back to, the last %; a pattern of m and a text of n
- * characters take at most m * n steps and no memory. The steps are charged.
+ * The matcher is greedy and backtracks only to the last %. A pattern of m characters and a string of n characters take
+ * at most m * n steps and no extra memory. The steps are charged to the CPU budget.
  *
- * The plain characters behind a % are a piece, which is searched for as a whole: with memmem, since in UTF-8 no
- * character is part of another; for ILIKE by a loop over bytes. Most texts are done with after that one search. */
+ * The literal characters after a % form a *piece*, which is searched for as a whole. LIKE uses memmem, which is safe
+ * because no UTF-8 character is a substring of another; ILIKE uses a loop over bytes. That single search decides the
+ * result for most strings. */
 #include "sql/expr/node.h"
 
-#define CHARGE_EVERY 4096 /* steps of some nanoseconds */
+#define CHARGE_EVERY 4096 /* matcher iterations, of a few nanoseconds each, between charges to the CPU budget */
 #define STEP_COST 8
 
-/* One step of a pattern at *p: its kind in ret, and for a literal its character. */
+/* The kinds of pattern elements: end of pattern, %, _, a literal character, and a dangling escape. */
 enum step { STEP_END, STEP_ANY_RUN, STEP_ANY_ONE, STEP_CHAR, STEP_BAD };
 
+/* Reads the pattern element at offset *p, advances *p past it, and returns its kind. A literal character is stored in
+ * *ret_char. */
 static enum step next_step(struct kl_slice pattern, size_t *p, struct kl_slice escape, struct kl_slice *ret_char) {
     struct kl_slice rest = kl_slice_from(pattern, *p);
     if (rest.len == 0) {
@@ -49,7 +51,7 @@ static bool same_char(struct kl_slice a, struct kl_slice b, bool fold) {
     return kl_utf8_lower(x) == kl_utf8_lower(y);
 }
 
-/* The characters from p on that stand for themselves. */
+/* Returns the run of literal characters that starts at offset p of the pattern. */
 static struct kl_slice piece_at(const struct kl_like *l, size_t p) {
     const char *from = l->pattern.ptr + p, *end = l->pattern.ptr + l->pattern.len, *at = from;
     const char escape = l->escape.len > 0 ? l->escape.ptr[0] : '%';
@@ -61,10 +63,11 @@ static struct kl_slice piece_at(const struct kl_like *l, size_t p) {
 
 static inline unsigned char fold_ascii(unsigned char c) { return (unsigned char)(c - 'A') < 26 ? c + 32 : c; }
 
-#define FOLDED_BYTES 8 /* of a piece that are compared while searching */
+#define FOLDED_BYTES 8 /* number of leading bytes of a piece that a case-insensitive search compares */
 
-/* The first place where the piece may begin, in whatever case; text.len if there is none. Only ASCII is compared: any
- * other character may be the same letter as another, as the sign for kelvin is a k. */
+/* Returns the first offset at which the piece may start, ignoring case, or text.len if there is none. Only ASCII is
+ * compared. Any other character counts as a possible match, because it may fold to another letter, as the Kelvin sign
+ * folds to k. */
 static size_t find_folded(struct kl_slice text, size_t from, struct kl_slice piece) {
     const unsigned char *t = (const unsigned char *)text.ptr, *p = (const unsigned char *)piece.ptr;
     size_t n = KL_MIN(piece.len, (size_t)FOLDED_BYTES);
@@ -100,7 +103,7 @@ enum kl_rc kl_expr__like_match(
     struct kl_slice pattern = l->pattern, escape = l->escape;
     size_t t = 0, p = 0;
     size_t retry_t = 0, retry_p = 0;
-    struct kl_slice piece = KL_SLICE_NONE; /* behind the last % */
+    struct kl_slice piece = KL_SLICE_NONE; /* literal characters after the last % */
     bool can_retry = false;
     *ret = false;
     for (uint64_t steps = 1;; steps++) {
@@ -123,7 +126,8 @@ enum kl_rc kl_expr__like_match(
         bool ok = false;
         switch (step) {
         case STEP_BAD:
-            if (rest.len > 0) { /* as in PostgreSQL only when there is text left to match with it */
+            if (rest.len > 0) {
+                /* As in PostgreSQL, a dangling escape is an error only if there is text left to match. */
                 return kl_fail(err, KL_E_EXEC, "LIKE pattern must not end with escape character");
             }
             break;
@@ -156,7 +160,7 @@ enum kl_rc kl_expr__like_match(
             t += width;
             continue;
         }
-        /* Let the last % swallow one character more. */
+        /* Backtrack, and let the last % consume one more character. */
         if (!can_retry || retry_t >= text.len) {
             return KL_OK;
         }
@@ -176,6 +180,7 @@ static enum kl_rc escape_of(const struct kl_val *v, struct kl_slice *ret, struct
     return KL_OK;
 }
 
+/* Evaluates [NOT] LIKE or ILIKE. The default escape character is the backslash. */
 static enum kl_rc eval_like(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val text, pattern, esc;
     struct kl_like like = {.escape = KL_S("\\"), .fold = e->fold};

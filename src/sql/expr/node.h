@@ -1,5 +1,5 @@
-/* What builders of expressions share, here and in func/: the node, and the pieces that operators and functions are made
- * of. */
+/* Internals shared by the expression builders in expr/ and func/: the node structure, and helpers for implementing
+ * operators and functions. */
 #ifndef KL_SQL_EXPR_NODE_H
 #define KL_SQL_EXPR_NODE_H
 
@@ -9,9 +9,10 @@
 #define KL_EXPR_MAX_DEPTH KL_SQL_MAX_DEPTH
 #define KL_EXPR_CAST_TRY 1
 
-/* PostgreSQL's types of text search: texts that functions know apart by the precision of their type, which is 0 for all
- * others. No column has them. */
+/* PostgreSQL's text search types. They are represented as TEXT with this enum in the type's precision, which is 0 for
+ * ordinary text. Columns cannot have these types. */
 enum kl_text_form { KL_FORM_TEXT, KL_FORM_TSVECTOR, KL_FORM_TSQUERY };
+/* Returns true if the type is tsvector. */
 static inline bool kl_expr__is_tsvector(struct kl_type t) {
     return t.id == KL_T_TEXT && t.precision == KL_FORM_TSVECTOR;
 }
@@ -20,38 +21,43 @@ enum kl_expr_kind {
     KL_EXPR_KIND_CONST,
     KL_EXPR_KIND_PARAM,
     KL_EXPR_KIND_SLOT,
-    KL_EXPR_KIND_RESULT,   /* of an aggregate or window function: index */
-    KL_EXPR_KIND_OP,       /* op: enum kl_expr_opcode; one or two arguments */
-    KL_EXPR_KIND_CMP,      /* op: a comparison; cmp */
-    KL_EXPR_KIND_LOGIC,    /* op: enum kl_expr_bool */
-    KL_EXPR_KIND_IS,       /* op: enum kl_expr_test */
-    KL_EXPR_KIND_DISTINCT, /* cmp; negate: IS NOT DISTINCT FROM */
-    KL_EXPR_KIND_IN,       /* args[0] IN args[1..]; cmps[i] for args[i + 1] */
-    KL_EXPR_KIND_BETWEEN,  /* args: value, low, high; cmps[0], cmps[1] */
-    KL_EXPR_KIND_ROWS,     /* args: pairs, left and right; op: < <= > >=; cmps[i] for pair i */
-    KL_EXPR_KIND_LIKE,     /* args: value, pattern[, escape]; negate, fold */
-    KL_EXPR_KIND_REGEX,    /* args: value, pattern; negate, fold */
-    KL_EXPR_KIND_CAST,     /* op: KL_EXPR_CAST_TRY for TRY_CAST, else 0 */
-    KL_EXPR_KIND_CASE,     /* args: [operand,] (condition, result)*, [else]; cmps[i] compares the
-                          operand with condition i */
-    KL_EXPR_KIND_CALL,     /* func */
-    KL_EXPR_KIND_SUBQUERY, /* of a policy: index among the plan's; args: the outer values that it names */
-    KL_EXPR_KIND_QUERY,    /* a subquery of the statement: query */
-    KL_EXPR_KIND_GIVEN,    /* ev->given[index] */
+    KL_EXPR_KIND_RESULT,   /* result of an aggregate or window function; uses index */
+    KL_EXPR_KIND_OP,       /* operator with one or two arguments; op is an enum kl_expr_opcode */
+    KL_EXPR_KIND_CMP,      /* comparison; uses op and cmp */
+    KL_EXPR_KIND_LOGIC,    /* AND, OR or NOT; op is an enum kl_expr_bool */
+    KL_EXPR_KIND_IS,       /* IS test; op is an enum kl_expr_test */
+    KL_EXPR_KIND_DISTINCT, /* IS DISTINCT FROM, or IS NOT DISTINCT FROM with negate; uses cmp */
+    KL_EXPR_KIND_IN,       /* args[0] IN (args[1], ...); cmps[i] compares args[0] with args[i + 1] */
+    KL_EXPR_KIND_BETWEEN,  /* args are the value, low and high; cmps[0] and cmps[1] compare with the bounds */
+    /* row comparison (op is <, <=, > or >=); args are left/right pairs, and cmps[i] compares pair i */
+    KL_EXPR_KIND_ROWS,
+    KL_EXPR_KIND_LIKE,  /* args are the value, the pattern and an optional escape; uses negate and fold */
+    KL_EXPR_KIND_REGEX, /* args are the value and the pattern; uses negate and fold */
+    KL_EXPR_KIND_CAST,  /* op is KL_EXPR_CAST_TRY for TRY_CAST, and otherwise 0 */
+    /* args are an optional operand, (condition, result) pairs, and an optional ELSE value. cmps[i] compares the operand
+     * with condition i. */
+    KL_EXPR_KIND_CASE,
+    KL_EXPR_KIND_CALL, /* function call; uses func */
+    /* Subquery of a policy. index selects it from the plan's subqueries, and args are the outer values that it
+     * references. */
+    KL_EXPR_KIND_SUBQUERY,
+    KL_EXPR_KIND_QUERY, /* subquery of the statement; uses query */
+    KL_EXPR_KIND_GIVEN, /* outer parameter; reads ev->outer_params[index] */
 };
 
 enum kl_expr_flag {
     KL_EXPR_NULLABLE = 1,
-    KL_EXPR_VOLATILE = 2,  /* another value at each evaluation */
-    KL_EXPR_ROW = 4,       /* reads the row */
-    KL_EXPR_STATEMENT = 8, /* reads the statement: parameters, clock, session */
-    KL_EXPR_SUBQUERY = 16, /* has one of a policy */
-    KL_EXPR_GIVEN = 32,    /* with STATEMENT: reads a given value, which is another one each time its query runs */
-    KL_EXPR_QUERY = 64,    /* with STATEMENT: has a subquery of the statement, which only ev->joins can answer */
+    KL_EXPR_VOLATILE = 2,  /* may have a different value at each evaluation */
+    KL_EXPR_ROW = 4,       /* reads the current row */
+    KL_EXPR_STATEMENT = 8, /* reads statement state: parameters, the clock or the session */
+    KL_EXPR_SUBQUERY = 16, /* contains a subquery of a policy */
+    /* reads an outer parameter, which may differ in each run of its query; set with KL_EXPR_STATEMENT */
+    KL_EXPR_GIVEN = 32,
+    KL_EXPR_QUERY = 64, /* contains a subquery of the statement, which requires ev->joins; set with KL_EXPR_STATEMENT */
 };
 
 enum kl_expr_opcode {
-    KL_OP_NONE, /* no native operator of this spelling */
+    KL_OP_NONE, /* not a natively supported operator */
     KL_OP_ADD,
     KL_OP_SUB,
     KL_OP_MUL,
@@ -88,137 +94,172 @@ enum kl_expr_opcode {
 };
 
 typedef enum kl_rc kl_expr_eval_fn(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-typedef int kl_expr_cmp_fn(const struct kl_val *a, const struct kl_val *b); /* both non-NULL */
+/* Compares two non-NULL values, and returns a negative number, zero or a positive number. */
+typedef int kl_expr_cmp_fn(const struct kl_val *a, const struct kl_val *b);
 
 struct kl_func;
 struct kl_expr_set;
 struct kl_expr {
     kl_expr_eval_fn *eval;
-    kl_expr_eval_fn *rest; /* called by eval after the NULL check, see kl_expr__finish */
+    kl_expr_eval_fn *rest; /* called by eval after it has checked for NULL arguments; see kl_expr__finish */
     struct kl_expr **args;
     uint32_t n_args;
     uint32_t size; /* nodes that one evaluation may visit; a shared node counts each time */
     uint16_t depth;
     uint8_t kind, flags;
     struct kl_type type;
-    int position; /* of an untyped literal in the statement; 0: not known */
+    int position; /* for an untyped literal: its position in the statement, or 0 if unknown */
     uint8_t op;
     bool negate, fold, has_operand, has_else;
-    bool in_policy;          /* copied from the builder */
-    struct kl_expr_set *set; /* IN over constants: expr_in.c */
+    bool in_policy;          /* whether the node is part of a policy's condition; copied from the builder */
+    struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
     union {
-        struct kl_val value;               /* CONST */
-        unsigned index;                    /* SLOT, PARAM (of the statement's values), SUBQUERY, GIVEN */
-        kl_expr_cmp_fn *cmp;               /* CMP, DISTINCT */
-        kl_expr_cmp_fn **cmps;             /* IN, BETWEEN, ROWS, CASE */
-        const struct kl_func *func;        /* CALL */
-        const struct kl_expr_query *query; /* QUERY: plan/step.h */
+        struct kl_val value;        /* for CONST */
+        unsigned index;             /* for SLOT, PARAM (index into the statement's values), SUBQUERY and OUTER_PARAM */
+        kl_expr_cmp_fn *cmp;        /* for CMP and DISTINCT */
+        kl_expr_cmp_fn **cmps;      /* for IN, BETWEEN, ROWS and CASE */
+        const struct kl_func *func; /* for CALL */
+        const struct kl_expr_query *query; /* for QUERY (plan/step.h) */
     };
 };
 
 /* ---- building blocks (expr.c) ---- */
-/* A node with copied arguments; flags, nullability and depth are theirs. */
+/* Creates a node with a copy of the argument array. Its flags, nullability and depth are derived from the arguments. */
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err);
-/* Replaces an immutable node over constants by its value. One whose evaluation fails stays, so that the error comes
- * when, and only when, it is evaluated. A strict node with a NULL that does not depend on the row is NULL: its other
- * arguments are not evaluated, so they cannot fail. */
+/* Completes a node by constant folding, and returns the node to use. An immutable node over constants is replaced by
+ * its value, unless evaluating it fails; then it stays, so that the error is raised only if it is evaluated at run
+ * time. A strict node with a row-independent NULL argument yields NULL without evaluating its other arguments, so they
+ * cannot fail. */
 struct kl_expr *kl_expr__finish(struct kl_expr_builder *b, struct kl_expr *e);
-/* Whether e is NULL when its argument i is, for the kinds that evaluate all their arguments. */
+/* Returns true if e is NULL whenever its argument i is NULL. Considers only node kinds that evaluate all of their
+ * arguments. */
 bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i);
-/* The steps left for what is evaluated while building. */
+/* Returns the builder's CPU budget for constant folding, initializing it on first use. */
 struct kl_steps *kl_expr__folding(struct kl_expr_builder *b);
+/* Returns true if e is a constant. */
 static inline bool kl_expr__is_const(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_CONST; }
+/* Returns true if e is an untyped literal or parameter. */
 static inline bool kl_expr__is_unknown(const struct kl_expr *e) { return e->type.id == KL_T_NULL; }
-/* Spelling of an operator. KL_OP_NONE when it is none of ours. */
+/* Returns the opcode for an operator's spelling, or KL_OP_NONE if it is not supported natively. */
 enum kl_expr_opcode kl_expr__opcode(struct kl_slice op);
+/* Returns the spelling of an opcode as a static string. */
 const char *kl_expr__op_text(unsigned op);
 
 /* ---- coercion (expr_cast.c) ---- */
-/* An operand where `to` is wanted: an unknown literal is parsed, a parameter derived, anything else
- * cast. A decimal keeps the scale it has (to.precision 0 or not), as PostgreSQL's numeric does. */
+/* Coerces an operand to type `to`. An untyped literal is parsed, an untyped parameter becomes a derived value, and
+ * anything else is cast. A decimal retains its own scale regardless of to.precision, as PostgreSQL's numeric does. */
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err);
-/* The type in which n results meet (CASE, COALESCE ..); casts each in place. what: "CASE" for the
- * message. */
+/* Finds the common type of n expressions, such as the results of CASE or COALESCE, and casts each of them in place.
+ * `construct` names the construct in error messages, for example "CASE". */
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *what, int position,
     struct kl_type *ret, struct kl_err *err);
+/* Coerces an untyped *e to BOOLEAN, and returns KL_E_TYPE if it has any other type than BOOLEAN. `construct` names the
+ * clause or operator in the error message. */
 enum kl_rc kl_expr__want_bool(
     struct kl_expr_builder *b, struct kl_expr **e, const char *what, int position, struct kl_err *err);
 
-/* ---- operators by group ---- */
+/* ---- operator builders ---- */
+/* Builds an arithmetic operator from KL_OP_ADD to KL_OP_PLUS. l is NULL for a unary operator. */
 enum kl_rc kl_expr__arith(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
-    int position, struct kl_expr **ret, struct kl_err *err); /* KL_OP_ADD .. KL_OP_PLUS; expr_arith.c */
+    int position, struct kl_expr **ret, struct kl_err *err); /* expr_arith.c */
+/* Builds an arithmetic operator on dates, times or intervals. Sets *ret_match to false if no such operator applies to
+ * the operands. */
 enum kl_rc kl_expr__temporal(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, bool *ret_match, struct kl_err *err); /* expr_time.c */
+/* Builds the || operator for text or bytes. */
 enum kl_rc kl_expr__concat(struct kl_expr_builder *b, struct kl_expr *l, struct kl_expr *r, int position,
     struct kl_expr **ret, struct kl_err *err);
+/* Builds a comparison: =, <>, <, <=, > or >=. */
 enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err); /* expr_cmp.c */
+/* Builds a regular expression match: ~, !~, ~* or !~*. */
 enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err); /* expr_regex.c */
-/* KL_E_UNSUPPORTED when the pattern is a constant that cannot be compiled here: another executor takes the statement.
- */
+/* Returns KL_E_UNSUPPORTED if the pattern is a constant that uses unsupported syntax, so that another executor can run
+ * the statement. */
 enum kl_rc kl_expr__check_regex(
     struct kl_expr_builder *b, const struct kl_expr *pattern, unsigned flags, struct kl_err *err);
+/* Reports that no operator, or no unique operator, exists for the operand types, and returns KL_E_TYPE. l is NULL for a
+ * unary operator. */
 enum kl_rc kl_expr__no_operator(
     unsigned op, const struct kl_expr *l, const struct kl_expr *r, int position, struct kl_err *err);
-/* Finds how two operands compare; an unknown one takes the other's type. op is for the message. */
+/* Finds the comparison function for two operands, coercing an untyped operand to the other's type. op is used only in
+ * error messages. */
 enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr **l,
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err);
-/* What an untyped left side of IN or operand of CASE becomes: the type of the first typed one it
- * meets, else text. */
+/* Returns the type of the first typed expression in the list, or TEXT if there is none. An untyped left side of IN or
+ * an untyped CASE operand takes this type. */
 struct kl_type kl_expr__first_type(struct kl_expr *const *list, size_t n);
-/* What IN kept for a statement in ev->sets; NULL is fine. */
+/* Frees the list of IN sets that a statement built in ev->sets. Accepts NULL. */
 void kl_expr__sets_free(struct kl_expr_set *sets);
-bool kl_expr__knows_turn(const struct kl_expr *cmp);                 /* it tells kl_eval.turns_us */
-kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b); /* NULL: these do not compare */
+/* Returns true if evaluating the comparison updates kl_eval.until_change_us. */
+bool kl_expr__knows_turn(const struct kl_expr *cmp);
+/* Returns the comparison function for two types, or NULL if they are not comparable. */
+kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b);
 
 /* ---- numbers (expr_num.c) ---- */
 struct kl_dec {
     __int128 v;
     int scale;
 };
-struct kl_dec kl_expr__to_dec(const struct kl_val *v); /* integers and decimals */
-double kl_expr__to_double(const struct kl_val *v);     /* any number */
+struct kl_dec kl_expr__to_dec(const struct kl_val *v); /* Converts an integer or decimal value to a struct kl_dec. */
+double kl_expr__to_double(const struct kl_val *v);     /* Converts any numeric value to a double. */
+/* Adds two decimals. Returns KL_E_TYPE if the integer part exceeds 38 digits. */
 enum kl_rc kl_expr__dec_add(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err);
+/* Multiplies two decimals. Returns KL_E_TYPE if the integer part exceeds 38 digits. */
 enum kl_rc kl_expr__dec_mul(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err);
-/* A quotient has this many digits after the point, or as many as its operands have. PostgreSQL
- * chooses anew for each value; here the result's type says how many. */
+/* The minimum scale of a quotient; it is larger if an operand has a larger scale. PostgreSQL chooses the scale for each
+ * value, but here the result type determines it. */
 #define KL_DEC_QUOTIENT_SCALE 16
+/* Divides a by b, rounding to `scale`. Returns KL_E_EXEC for division by zero, and KL_E_TYPE on overflow. */
 enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, struct kl_val *ret, struct kl_err *err);
+/* Computes the remainder of a / b, with the sign of a. Returns KL_E_EXEC for division by zero. */
 enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err);
-/* Towards zero, up, down at a scale; KL_E_TYPE past 38 digits. */
+/* Rounding modes: half away from zero, toward zero, up, and down. */
 enum kl_dec_round { KL_DEC_NEAREST, KL_DEC_TRUNC, KL_DEC_CEIL, KL_DEC_FLOOR };
+/* Rounds a decimal to `scale`, which may be negative. Returns KL_E_TYPE if the result exceeds 38 digits. */
 enum kl_rc kl_expr__dec_round(
     struct kl_dec a, int scale, enum kl_dec_round how, struct kl_val *ret, struct kl_err *err);
+/* Reports that a value is out of range for the type, and returns KL_E_TYPE. */
 enum kl_rc kl_expr__out_of_range(uint8_t type, struct kl_err *err);
+/* Reports a division by zero, and returns KL_E_EXEC. */
 enum kl_rc kl_expr__div_zero(struct kl_err *err);
+/* Applies +, -, *, / or % to two integers. Fails on division by zero, or if the result does not fit in `type`. */
 enum kl_rc kl_expr__int_op(
     uint8_t type, enum kl_expr_opcode op, int64_t a, int64_t b, struct kl_val *ret, struct kl_err *err);
+/* Applies +, -, * or / to two floating-point numbers, in the precision of `type`. Fails on overflow, underflow or
+ * division by zero. */
 enum kl_rc kl_expr__float_op(
     uint8_t type, enum kl_expr_opcode op, double a, double b, struct kl_val *ret, struct kl_err *err);
+/* Raises a to the power b. Fails as PostgreSQL does if the result is undefined, complex or out of range. */
 enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err);
 
 /* ---- intervals and the calendar (expr_time.c) ---- */
+/* Adds (KL_OP_ADD) or subtracts two intervals. Returns KL_E_TYPE on overflow. */
 enum kl_rc kl_expr__interval_op(
     enum kl_expr_opcode op, struct kl_interval a, struct kl_interval b, struct kl_val *ret, struct kl_err *err);
+/* Multiplies an interval by `factor`, or divides it if `divide` is set. Fails on overflow or division by zero. */
 enum kl_rc kl_expr__interval_scale(
     struct kl_interval a, double factor, bool divide, struct kl_val *ret, struct kl_err *err);
 
 /* ---- text (like.c, func_text.c) ---- */
 struct kl_like {
     struct kl_slice pattern;
-    struct kl_slice escape; /* the escape character's bytes, empty for none */
+    struct kl_slice escape; /* bytes of the escape character, or empty if there is none */
     bool fold;
 };
+/* Sets *ret to whether the text matches the LIKE pattern. The work is charged to ev->steps. */
 enum kl_rc kl_expr__like_match(
     const struct kl_like *l, struct kl_slice text, struct kl_eval *ev, bool *ret, struct kl_err *err);
-/* Both operands of a pattern operator as text; no such operator otherwise. */
+/* Coerces both operands of a pattern operator to TEXT. Reports that the operator does not exist if either has a
+ * non-text type. */
 enum kl_rc kl_expr__want_text(
     struct kl_expr_builder *b, unsigned op, struct kl_expr **args, int position, struct kl_err *err);
-/* Room for a text result in ev->arena. */
+/* Allocates len bytes for a string result from ev->arena, and charges CPU steps for writing them. */
 enum kl_rc kl_expr__text_room(struct kl_eval *ev, size_t len, char **ret, struct kl_err *err);
+/* Sets *ret to a TEXT value that borrows the specified bytes. */
 static inline void kl_expr__set_text(struct kl_val *ret, const char *p, size_t len) {
     *ret = kl_val_text(kl_slice(p, len));
 }
@@ -226,27 +267,41 @@ static inline void kl_expr__set_text(struct kl_val *ret, const char *p, size_t l
 /* ---- functions (func.c) ---- */
 #define KL_FUNC_MAX_ARGS 64
 enum kl_func_flag {
-    KL_FUNC_STABLE = 1, /* reads the statement */
+    KL_FUNC_STABLE = 1, /* reads statement state, and is constant within a statement */
     KL_FUNC_VOLATILE = 2,
     KL_FUNC_CALLED_ON_NULL = 4,
-    KL_FUNC_NULLABLE = 8, /* may give NULL for arguments without NULL */
+    KL_FUNC_NULLABLE = 8, /* may return NULL even if no argument is NULL */
     KL_FUNC_REGEX = 16,   /* the second argument is a regular expression */
-    KL_FUNC_SESSION = 32, /* with STABLE: of the session, else of the clock */
-    KL_FUNC_CLAIMS = 64,  /* with SESSION: the claims of its token */
+    KL_FUNC_SESSION = 32, /* with KL_FUNC_STABLE: reads the session; other stable functions read the clock */
+    KL_FUNC_CLAIMS = 64,  /* with KL_FUNC_SESSION: reads the claims of the session's token */
     KL_FUNC_SLOW = 128,   /* takes tens of nanoseconds or more for each byte of its arguments */
 };
-/* Evaluates with arguments that are, unless CALLED_ON_NULL, not NULL. ret comes preset to NULL of
- * the result's type. */
+/* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
+ * of the result type. */
 typedef enum kl_rc kl_func_fn(
     const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_val *ret, struct kl_err *err);
-/* A letter stands for the type that has it (.letter in src/types/): t text, i bigint, b boolean. V is a tsvector, Q a
- * tsquery. args, one letter a parameter, where some take more than their type: i integers (arrive as BIGINT), I
- * SMALLINT and INT (as INT), d numbers (for a double), t and j text-like, s dates and points in time. And: n number as
- * it is, D decimal, N integer or decimal, a anything, y bytes or an open text, k JSON key (text or integer), c time of
- * day, v vector, q tsquery or an open text. After a | parameters are optional; * at the end repeats the last.
- * ret, besides the types: x decimal of scale 6, 0 decimal of scale 0, e decimal like the first argument, 1 type of the
- * first argument, p point in time like the second argument (a date becomes a datetime), w the other of timestamp and
- * datetime than the second argument. */
+/* Describes one signature of an SQL function. Types are written as the letters that src/types/ defines in .letter, for
+ * example t for text, i for bigint and b for boolean. V is a tsvector and Q is a tsquery.
+ *
+ * `args` has one letter per parameter. Parameters after a | are optional, and a final * repeats the last one. These
+ * letters accept several types:
+ *
+ *     i     any integer, passed as BIGINT        I  SMALLINT or INT, passed as INT
+ *     d     any number, for a double             n  any number, unchanged
+ *     D     decimal                              N  integer or decimal
+ *     t, j  any text-like type                   s  date or point in time
+ *     y     bytes or an untyped string           k  JSON key (text or integer)
+ *     c     time of day                          v  vector
+ *     q     tsquery or an untyped string         a  any type
+ *
+ * `ret` is a type letter or one of these:
+ *
+ *     x  decimal with scale 6
+ *     0  decimal with scale 0
+ *     e  decimal like the first argument
+ *     1  the type of the first argument
+ *     p  point in time like the second argument (a date becomes a datetime)
+ *     w  datetime if the second argument is a timestamp, and vice versa */
 struct kl_func {
     const char *name;
     const char *args;

@@ -1,4 +1,4 @@
-/* Plain tests before costly ones (plain_first.h). */
+/* Reorders conditions so that plain tests run before expensive ones. See plain_first.h. */
 #include "sql/expr/plain_first.h"
 #include "sql/expr/node.h"
 

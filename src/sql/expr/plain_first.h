@@ -1,11 +1,12 @@
-/* The order in which the parts of a condition are tested. */
+/* Reorders the parts of a condition so that cheap tests run first. */
 #ifndef KL_SQL_EXPR_PLAIN_FIRST_H
 #define KL_SQL_EXPR_PLAIN_FIRST_H
 
 #include "sql/expr/expr.h"
 
-/* Moves the plain tests of each AND before its other parts, which keep their order. A plain test compares columns and
- * values as they are: it is quick and cannot fail, so that a row which it turns away costs no pattern or function. */
+/* Moves the plain tests of each AND in front of its other arguments, which keep their relative order. A plain test
+ * compares columns and values directly. It is fast and cannot fail, and a row that it rejects needs no pattern match or
+ * function call. */
 void kl_expr_plain_first(struct kl_expr *condition);
 
 #endif

@@ -1,16 +1,17 @@
-/* Expressions as text, for those who know more about them than this folder does. */
+/* Prints expressions for callers that can supply column names and print subqueries. */
 #ifndef KL_SQL_EXPR_PRINT_H
 #define KL_SQL_EXPR_PRINT_H
 
 #include "sql/expr/expr.h"
 
 struct kl_expr_names {
-    const struct kl_slice *slots; /* of the first n */
+    const struct kl_slice *slots; /* names of the first n slots */
     size_t n;
-    /* Prints a given value or a subquery of the statement; may be NULL. */
+    /* An optional callback that prints an outer parameter or a subquery of the statement. */
     void (*print)(void *ctx, const struct kl_expr *e, struct kl_buf *out);
     void *ctx;
 };
+/* Appends the expression to `out` as SQL, using the specified names. */
 void kl_expr_print_with(const struct kl_expr *e, const struct kl_expr_names *names, struct kl_buf *out);
 
 #endif

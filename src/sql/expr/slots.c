@@ -1,4 +1,4 @@
-/* See slots.h. */
+/* Determines which slots and results an expression reads. See slots.h. */
 #include "sql/expr/slots.h"
 #include "sql/expr/node.h"
 
