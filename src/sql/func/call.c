@@ -1,9 +1,8 @@
-/* Calls: finding the function, fitting the arguments, evaluating. The table is func.def; a few
- * names build something else than a call (COALESCE, NULLIF, GREATEST, LEAST, MOD, POWER) and are
- * listed here.
+/* Function calls: overload resolution, argument coercion and evaluation. The functions are listed in func.def. A few
+ * names (COALESCE, NULLIF, GREATEST, LEAST, MOD, POWER) do not build an ordinary call, and are listed in this file.
  *
- * Unless a function says otherwise it is strict: all arguments are evaluated, and if any is NULL so
- * is the result. */
+ * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
+ * argument is NULL. */
 #include "sql/func/family.h"
 #include "types/pg_type.h"
 
@@ -21,10 +20,13 @@ const size_t kl_func__count = KL_LEN(kl_func__table);
 
 #define MAX_ARGS 100
 #define LOCAL_ARGS 4
-#define SLOW_BYTE_STEPS 50 /* for each byte of the arguments of a KL_FUNC_SLOW function; other functions take 1 */
+/* steps charged per argument byte for a KL_FUNC_SLOW function; other functions are charged 1 */
+#define SLOW_BYTE_STEPS 50
 
-/* ---- evaluating ---- */
+/* ---- evaluation ---- */
 
+/* Evaluates the arguments into `vals`, charges the budget for their size, and calls the function. A strict function is
+ * not called if an argument is NULL. */
 static enum kl_rc call_with(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *vals, struct kl_val *ret, struct kl_err *err) {
     bool null = false;
@@ -55,9 +57,8 @@ static enum kl_rc eval_call_many(const struct kl_expr *e, struct kl_eval *ev, st
     return call_with(e, ev, vals, ret, err);
 }
 
-/* ---- fitting arguments ---- */
+/* ---- argument matching ---- */
 
-/* The letter of argument i, '\0' when there may not be so many. */
 char kl_func__letter(const char *args, size_t i) {
     char last = '\0';
     for (; *args; args++) {
@@ -100,8 +101,6 @@ struct kl_type kl_func__type(char letter) {
     return (struct kl_type){.id = id};
 }
 
-/* Whether an argument fits a letter, and the type that it is coerced to (KL_T_NULL: stays as it
- * is). */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
     bool open = t.id == KL_T_NULL;
     struct kl_type own = kl_func__type(letter);
@@ -176,8 +175,8 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
     return true;
 }
 
-/* Of a decimal without its fraction, rounded up. Not more than needed: the digits of a type are taken from the fraction
- * of what it meets later. */
+/* Returns the precision of the first argument after rounding to an integer, including one digit for a carry. The
+ * precision is kept minimal, because excess integer digits reduce the scale of later operations on the result. */
 static uint8_t whole_digits(struct kl_expr *const *args) {
     struct kl_type t = args[0]->type;
     return t.id == KL_T_DECIMAL ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
@@ -188,6 +187,7 @@ struct kl_type kl_func__json_type(const char *name) {
     return plain ? kl_pg_type(KL_PG_JSON) : KL_TYPE(JSON);
 }
 
+/* Returns the result type of a call, which for some result letters depends on the argument types. */
 static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
     switch (f->ret) {
     case '0':
@@ -202,14 +202,16 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
         return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
     case '1':
         return args[0]->type;
-    case 'j': /* an operator keeps json and jsonb apart as its operand does */
+    /* The result is json if the JSON operand is json. Otherwise the function name decides between json and jsonb. */
+    case 'j':
         return kl_func__json_type(f->args[0] == 'j' && args[0]->type.pg == KL_PG_JSON ? "json" : f->name);
     default:
         return kl_func__type(f->ret);
     }
 }
 
-/* What a client sends for a parameter that the function reads as text: JSON, or an array of keys. KL_T_NULL: text. */
+/* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
+ * array of keys. Returns KL_T_NULL for any other argument. */
 static struct kl_type text_form(const struct kl_func *f, size_t i) {
     static const char *const with_keys[] = {"#>", "#>>", "#-", "?|", "?&", "jsonb_set"};
     for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
@@ -220,6 +222,8 @@ static struct kl_type text_form(const struct kl_func *f, size_t i) {
     return kl_func__letter(f->args, i) == 'j' ? kl_func__json_type(f->name) : KL_TYPE(NULL);
 }
 
+/* Builds the call node for the overload `f`. Coerces the arguments, validates constant time zones and regular
+ * expressions, and sets the node's volatility and nullability. */
 static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
@@ -229,7 +233,8 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     for (size_t i = 0; i < n; i++) {
         struct kl_type to;
         kl_func__fits(kl_func__letter(f->args, i), given[i]->type, &to);
-        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(given[i])) { /* AT TIME ZONE prefers TIMESTAMPTZ */
+        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(given[i])) {
+            /* an untyped literal before AT TIME ZONE is a TIMESTAMPTZ */
             to = KL_TYPE(DATETIME);
         }
         args[i] = given[i];
@@ -263,7 +268,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     return KL_OK;
 }
 
-/* ---- names that build something else ---- */
+/* ---- functions that do not build an ordinary call ---- */
 
 static enum kl_rc eval_coalesce(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
@@ -275,7 +280,7 @@ static enum kl_rc eval_coalesce(const struct kl_expr *e, struct kl_eval *ev, str
     return KL_OK;
 }
 
-/* NULLs are passed over; all NULL gives NULL. */
+/* Evaluates GREATEST or LEAST. NULL arguments are ignored, so the result is NULL only if all arguments are NULL. */
 static enum kl_rc eval_extreme(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     bool want_less = e->func->name[0] == 'l';
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn(e->type, e->type);
@@ -308,7 +313,8 @@ static enum kl_rc special_node(struct kl_expr_builder *b, const struct kl_func *
     return KL_OK;
 }
 
-/* COALESCE, GREATEST, LEAST: NULL only when every argument can be. */
+/* Builds COALESCE, GREATEST or LEAST, casting the arguments to a common type. The result is nullable only if every
+ * argument is. */
 static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
@@ -339,13 +345,15 @@ static bool same_kind(uint8_t a, uint8_t b) {
            (kl_type_is_integer(a) && kl_type_is_integer(b)) || (kl_type_is_float(a) && kl_type_is_float(b));
 }
 
+/* Builds NULLIF(a, b), which returns NULL if a equals b, and a otherwise. */
 static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {given[0], given[1]}, *e;
     kl_expr_cmp_fn *cmp;
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
-    if (!same_kind(
-            args[0]->type.id, args[1]->type.id)) { /* PostgreSQL compares, and returns, the type in which both meet */
+    if (!same_kind(args[0]->type.id, args[1]->type.id)) {
+        /* As in PostgreSQL, different kinds of numbers are compared in their common type, which is also the result
+         * type. */
         struct kl_type met;
         KL_TRY(kl_expr__unify(b, args, 2, "NULLIF", position, &met, err));
     }
@@ -381,7 +389,7 @@ static const struct {
     {{.name = "pow"}, 2, 2, build_power},
 };
 
-/* ---- calling by name ---- */
+/* ---- lookup by name ---- */
 
 static const char *parameter_name(char letter) {
     static const struct {
@@ -411,7 +419,8 @@ static void put_form(const struct kl_func *f, struct kl_buf *out) {
     kl_buf_puts(out, ")");
 }
 
-/* How the function is called: file_url(text, integer). No hint has room for more than some forms. */
+/* Sets an error hint that lists the signatures of the function, such as file_url(text, integer). Leaves the hint
+ * unchanged if the list does not fit. */
 static void hint_forms(struct kl_slice name, struct kl_err *err) {
     char rooms[2][sizeof(err->hint) - 24];
     struct kl_buf all = kl_buf_on(rooms[0], sizeof(rooms[0])), form = kl_buf_on(rooms[1], sizeof(rooms[1]));
@@ -429,6 +438,7 @@ static void hint_forms(struct kl_slice name, struct kl_err *err) {
     }
 }
 
+/* Returns the KL_E_TYPE error for a function or operator that has no overload for the argument types. */
 static enum kl_rc no_function(
     struct kl_slice name, struct kl_expr *const *args, size_t n, int position, struct kl_err *err) {
     static const char operators[] = "+-*/<>=~!@#%^&|?";

@@ -1,4 +1,5 @@
-/* Shared by the families of functions: one function of func.def is one C function with KL_FUNC_ARGS. */
+/* Declarations shared by the func_*.c files. Each entry of func.def is implemented by a C function whose parameters are
+ * KL_FUNC_ARGS. */
 #ifndef KL_SQL_FUNC_FAMILY_H
 #define KL_SQL_FUNC_FAMILY_H
 
@@ -14,18 +15,21 @@
 #undef F
 #undef ABSENT
 
-/* What was written becomes the result; gives the buffer up. */
+/* Copies the contents of `out` into ev->arena and stores them in *ret as a value of the given type. Always frees `out`.
+ * Fails if an append to `out` has failed or the arena is full. */
 enum kl_rc kl_func__take(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err);
 
-/* A part of an argument, borrowed; s.ptr may be NULL. */
+/* Sets *ret to a TEXT value that borrows `s`, such as a part of an argument. A NULL s.ptr yields an empty string. */
 static inline void kl_func__give(struct kl_val *ret, struct kl_slice s) {
     *ret = kl_val_text(kl_slice(s.ptr ? s.ptr : "", s.len));
 }
-size_t kl_func__bytes_of(struct kl_slice s, uint64_t n); /* of the first n characters */
-/* A value in its output form; a boolean is t or f, where a cast says true or false. */
+/* Returns the size in bytes of the first n characters of `s`, or s.len if it has fewer. */
+size_t kl_func__bytes_of(struct kl_slice s, uint64_t n);
+/* Appends a value in its output format. A boolean is written as t or f, whereas a cast to text yields true or false. */
 void kl_func__put_plain(struct kl_buf *out, const struct kl_val *v);
-/* A document that is a text has to be JSON. */
+/* Returns KL_E_TYPE if a JSON argument that was passed as a string is not valid JSON. */
 enum kl_rc kl_func__check_json(const struct kl_val *v, struct kl_err *err);
+/* Returns true if the JSON value is an object or an array. */
 static inline bool kl_func__is_container(struct kl_slice json) {
     enum kl_json_kind kind = kl_json_kind(json);
     return kind == KL_JSON_OBJECT || kind == KL_JSON_ARRAY;
@@ -36,12 +40,14 @@ struct kl_json_path {
     struct kl_slice steps[KL_JSON_MAX_PATH];
     size_t n;
 };
-/* Of a text like {a,1,"b c"}. */
+/* Parses an array literal such as {a,1,"b c"} into path steps, which are allocated in the arena. Returns KL_E_TYPE if
+ * the literal is malformed or has more than KL_JSON_MAX_PATH elements. */
 enum kl_rc kl_func__read_path(
     const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err);
 
-/* Turns an untyped vector literal into an EMBEDDING while building, a parameter into a derived one.
- */
+/* Prepares the two arguments of the vector function `name` at bind time. An untyped literal becomes an EMBEDDING
+ * constant. An untyped parameter that is compared with an EMBEDDING becomes a derived value, which is converted once
+ * per statement. Fails if a literal is malformed or has the wrong dimension. */
 enum kl_rc kl_func__prepare_vectors(
     struct kl_expr_builder *b, const char *name, struct kl_expr **pair, int position, struct kl_err *err);
 

@@ -1,47 +1,58 @@
-/* Functions and operators by name. */
+/* Resolves functions and operators by name and builds their expression nodes, which are allocated in the builder's
+ * arena. */
 #ifndef KL_SQL_FUNC_FUNC_H
 #define KL_SQL_FUNC_FUNC_H
 
 #include "sql/expr/node.h"
 
-/* Operators by PostgreSQL's spelling: + - * / % ^ || = <> != < <= > >= ~~ (LIKE) !~~ ~~* !~~* ~ !~ ~* !~* -> ->> ? and
- * unary - +. left NULL for unary. Resolves types and inserts casts; no such operator: KL_E_TYPE "operator does not
- * exist: integer || boolean". */
+/* Builds an operator expression. `op` uses PostgreSQL's spelling: + - * / % ^ || = <> != < <= > >= ~~ (LIKE) !~~ ~~*
+ * !~~* ~ !~ ~* !~* -> ->> ? and unary - +. `left` is NULL for a unary operator. Resolves the operand types and inserts
+ * casts. If no operator accepts the types, returns KL_E_TYPE with a message such as "operator does not exist: integer
+ * || boolean". */
 enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice op, struct kl_expr *left, struct kl_expr *right,
     int position, struct kl_expr **ret, struct kl_err *err);
-/* Scalar functions by lower-case name (coalesce, nullif, greatest, least, lower, now, current_user, snowflake_id ...).
- * Unknown name: KL_E_UNSUPPORTED. */
+/* Builds a call of the scalar function with the given lowercase name, such as coalesce, lower or now. Returns
+ * KL_E_UNSUPPORTED if the native executor does not implement the function, and KL_E_TYPE if no overload accepts the
+ * arguments. */
 enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct kl_expr *const *args, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err);
-bool kl_expr_has_function(struct kl_slice name); /* with whatever arguments */
+/* Returns true if a scalar function with this name exists, for any argument types. */
+bool kl_expr_has_function(struct kl_slice name);
 
-/* ---- the table (call.c) ---- */
+/* ---- function table and signatures (call.c) ---- */
 extern const struct kl_func kl_func__table[];
 extern const size_t kl_func__count;
-/* The letter of argument i, '\0' when there may not be so many. */
+/* Returns the type letter of parameter i in the signature `args`, or '\0' if the function accepts fewer arguments. */
 char kl_func__letter(const char *args, size_t i);
+/* Returns the number of required parameters in the signature `args`. */
 size_t kl_func__least_args(const char *args);
-/* A letter that stands for one type, in whatever place. KL_T_NULL: it has another meaning. */
+/* Returns the type that a signature letter denotes, as a parameter or as a result. Returns KL_T_NULL if the letter does
+ * not denote a single type. */
 struct kl_type kl_func__type(char letter);
-struct kl_type kl_func__json_type(const char *name); /* to_json gives json, to_jsonb and operators jsonb */
-/* Whether an argument fits a letter, and the type that it is coerced to (KL_T_NULL: stays as it
- * is). */
+/* Returns the JSON type of the named function: json for names such as to_json, and jsonb for names such as to_jsonb and
+ * for operators. */
+struct kl_type kl_func__json_type(const char *name);
+/* Returns true if a parameter with this signature letter accepts an argument of type `t`. Sets *ret_to to the type that
+ * the argument must be coerced to, or to KL_T_NULL if it needs no coercion. */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
 
-/* A value as to_json() gives it; NULL is null. */
+/* Appends a value in the format of to_json(). SQL NULL is written as JSON null. */
 void kl_func__put_json(struct kl_buf *out, const struct kl_val *v);
-/* A name as quote_ident() gives it: in quotes only where it needs them. */
+/* Appends an identifier in the format of quote_ident(), which adds quotes only if they are required. */
 void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
-/* An offset in microseconds east of Greenwich; false: not UTC and no offset. */
+/* Parses a time zone that is UTC or a fixed offset, and stores its offset east of Greenwich in microseconds. Returns
+ * false for any other time zone. */
 bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us);
-/* The elements of a text that holds an array, of open type; false: it holds none, or arrays of arrays, or the arena is
- * full. */
+/* The elements of a parsed array literal, as untyped strings or NULLs. */
 struct kl_array {
     struct kl_val *vals;
     size_t n, cap;
 };
+/* Parses a one-dimensional array in PostgreSQL or JSON syntax. The elements are allocated in the arena or borrow from
+ * `s`. Returns false if `s` is not an array, if the array is nested, or if the arena is full. */
 bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret);
-/* func_enum.c: the length of a word is written as this character, plus the length. */
+/* In an encoded enum type (func_enum.c), each word is preceded by one character: this base plus the length of the
+ * word. */
 #define KL_ENUM_LENGTH_BASE '0'
 
 #endif

@@ -1,11 +1,11 @@
-/* Texts that hold an array: as PostgreSQL writes them, {1,"a b",NULL}, or as JSON. */
+/* Parses arrays from strings, either in PostgreSQL's syntax, {1,"a b",NULL}, or as JSON. */
 #include "sql/func/family.h"
 
 static bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
 struct reader {
     const char *at, *end;
-    char *text; /* room for what the elements say */
+    char *text; /* next free byte of the buffer for unescaped elements */
 };
 
 static void skip_blanks(struct reader *r) {
@@ -23,6 +23,7 @@ static bool take(struct reader *r, char c) {
     return true;
 }
 
+/* Appends a value to the array and marks it as untyped. Returns false if the arena is full. */
 static bool add(struct kl_arena *arena, struct kl_val v, struct kl_array *ret) {
     if (ret->n == ret->cap) {
         size_t cap = ret->cap ? ret->cap * 4 : 16;
@@ -41,11 +42,12 @@ static bool add(struct kl_arena *arena, struct kl_val v, struct kl_array *ret) {
     return true;
 }
 
-/* Up to the closing quote, or to what ends an element without quotes. */
+/* Parses one element, up to its closing quote or, if it is unquoted, the next delimiter. Returns false on a syntax
+ * error or if the arena is full. */
 static bool element(struct reader *r, struct kl_arena *arena, struct kl_array *ret) {
     bool quoted = take(r, '"');
     char *text = r->text;
-    size_t n = 0, len = 0; /* len: without the blanks behind it */
+    size_t n = 0, len = 0; /* len excludes trailing whitespace */
     for (; r->at < r->end && (quoted ? *r->at != '"' : !strchr(",}{\"", *r->at)); r->at++) {
         bool escaped = *r->at == '\\' && r->at + 1 < r->end;
         r->at += escaped;
@@ -58,7 +60,7 @@ static bool element(struct reader *r, struct kl_arena *arena, struct kl_array *r
     return add(arena, null ? kl_val_null(KL_T_NULL) : kl_val_text(s), ret) && (quoted ? take(r, '"') : len > 0);
 }
 
-/* [1,"a",null], as results show arrays. */
+/* Parses a JSON array of scalars such as [1,"a",null], which is how arrays appear in query results. */
 static bool read_json(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret) {
     struct kl_json_walk w;
     struct kl_slice key, value;

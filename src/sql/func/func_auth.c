@@ -1,13 +1,15 @@
-/* Who asks, under the names that policies written for Supabase use; and the settings of the caller's connection. */
+/* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
+ * settings of the caller's connection. */
 #include "sql/func/family.h"
 #include "sql/settings/settings.h"
 
-/* NULL for a caller without an account. */
+/* Returns the caller's session, or NULL if the caller is anonymous. */
 static const struct kl_session *caller(const struct kl_eval *ev) {
     return ev->session != NULL && ev->session->role != KL_ROLE_ANONYMOUS ? ev->session : NULL;
 }
 
-/* Its type is still open, so that it can be assigned to a UUID column; expr_cmp.c compares it with one. */
+/* Implements auth.uid(). The result is untyped so that it can be assigned to a UUID column. expr_cmp.c handles its
+ * comparison with a UUID. */
 enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
     if (caller(ev) != NULL) {
         *ret = kl_val_text(ev->session->user);
@@ -33,7 +35,7 @@ enum kl_rc kl_func__auth_jwt(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* One claim as text; ret stays NULL when there is none. */
+/* Stores a claim of the caller's token in *ret as a string. Leaves *ret NULL if the claim is missing or null. */
 static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice json = kl_json_member(claims_of(ev), name);
     if (json.ptr != NULL && !kl_slice_eq_str(json, "null")) {

@@ -1,4 +1,4 @@
-/* Functions of bytes: digests, encodings, single bytes, parts. */
+/* Binary string functions: digests, encodings, access to single bytes, and substrings. */
 #include "sql/func/family.h"
 
 #include <openssl/evp.h>
@@ -24,8 +24,9 @@ enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
 
 static uint32_t rotate(uint32_t x, unsigned bits) { return x << bits | x >> (32 - bits); }
 
-/* Bob Jenkins' lookup3 with PostgreSQL's start values: programs make keys of advisory locks with it, and may store it.
- * Of the last block, the third word is shifted by a byte. */
+/* Implements hashtext() as Bob Jenkins' lookup3 with PostgreSQL's initial values. The result must match PostgreSQL,
+ * because applications use it for advisory lock keys and may store it. In the final partial block, the third word is
+ * shifted by one byte. */
 enum kl_rc kl_func__hashtext(KL_FUNC_ARGS) {
     static const uint8_t mixing[] = {4, 6, 8, 16, 19, 4}, ending[] = {14, 11, 25, 16, 4, 14, 24};
     struct kl_slice text = kl_val_slice(&args[0]);
@@ -75,6 +76,8 @@ static bool named(const struct kl_val *v, const char *name) { return kl_slice_ie
 
 static bool is_octal(char c, char most) { return c >= '0' && c <= most; }
 
+/* Decodes the "escape" format, in which \ooo is a byte in octal and \\ is a backslash. Returns false on an invalid
+ * escape sequence. */
 static bool put_unescaped(struct kl_buf *out, struct kl_slice s) {
     for (size_t i = 0; i < s.len; i++) {
         if (s.ptr[i] != '\\') {
@@ -93,7 +96,7 @@ static bool put_unescaped(struct kl_buf *out, struct kl_slice s) {
     return true;
 }
 
-/* As MIME has it: lines of 76 characters. */
+/* Appends base64 in lines of 76 characters, as in MIME. */
 static void put_base64(struct kl_buf *out, struct kl_slice s) {
     for (size_t at = 0; at < s.len; at += 57) {
         kl_buf_puts(out, at ? "\n" : "");
@@ -125,7 +128,7 @@ enum kl_rc kl_func__encode(KL_FUNC_ARGS) {
     } else if (named(&args[1], "base64")) {
         put_base64(&out, kl_val_slice(&args[0]));
     } else if (named(&args[1], "escape")) {
-        /* Zero bytes and those above ASCII as \ooo, backslashes doubled. */
+        /* Write zero bytes and non-ASCII bytes as \ooo, and double each backslash. */
         struct kl_slice s = kl_val_slice(&args[0]);
         for (size_t i = 0; i < s.len; i++) {
             unsigned char c = (unsigned char)s.ptr[i];
@@ -183,7 +186,7 @@ enum kl_rc kl_func__convert_to(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* ---- single bytes, parts ---- */
+/* ---- single bytes and substrings ---- */
 
 static enum kl_rc check_index(const struct kl_val *v, int64_t i, struct kl_err *err) {
     return i >= 0 && i < (int64_t)v->len

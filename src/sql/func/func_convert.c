@@ -1,4 +1,4 @@
-/* Between texts and values of other types; the text that a function wrote as its result. */
+/* Conversions between strings and other types, and helpers that return a string that a function has built. */
 #include "sql/func/family.h"
 
 enum kl_rc kl_func__take(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
@@ -14,7 +14,7 @@ enum kl_rc kl_func__take(struct kl_eval *ev, struct kl_buf *out, uint8_t type, s
     return rc;
 }
 
-/* What a cast to text gives: for DuckDB, whose texts of some types are others. */
+/* Casts a value to TEXT. DuckDB queries call this because DuckDB formats some types differently. */
 enum kl_rc kl_func__text_of(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
@@ -22,7 +22,8 @@ enum kl_rc kl_func__text_of(KL_FUNC_ARGS) {
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* A text as the type of the function: for DuckDB, which reads texts in its own way. */
+/* Casts a string to the result type of the call. DuckDB queries call this because DuckDB parses strings by different
+ * rules. */
 enum kl_rc kl_func__read(KL_FUNC_ARGS) { return kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, err); }
 
 /* Casts a string to TIMESTAMP for a PostgreSQL client, ignoring its time zone offset. */
@@ -30,7 +31,8 @@ enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
     return kl_val_parse(e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
 }
 
-/* TRY_CAST of it. */
+/* Implements TRY_CAST of a string for DuckDB queries. An invalid input yields NULL, but running out of memory is still
+ * an error. */
 enum kl_rc kl_func__try(KL_FUNC_ARGS) {
     struct kl_err why = {0};
     enum kl_rc rc = kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, &why);

@@ -1,8 +1,9 @@
-/* Functions that enum expressions bind to (bind/bind_enum.c). The second argument is the type as a text: its name,
- * then its labels, each behind one character that tells its length. */
+/* Internal functions that enum expressions are bound to (bind/bind_enum.c). The second argument encodes the enum type
+ * as a string: the type name followed by the labels, each preceded by one character that encodes its length. */
 #include "sql/func/family.h"
 
-/* False: there are no more, or the text is none of ours. */
+/* Reads the next length-prefixed word from *rest. Returns false at the end of the string or if the encoding is
+ * invalid. */
 static bool next_word(struct kl_slice *rest, struct kl_slice *ret) {
     size_t len = rest->len > 0 ? (size_t)((unsigned char)rest->ptr[0] - KL_ENUM_LENGTH_BASE) : 0;
     if (len >= rest->len) {
@@ -25,7 +26,7 @@ enum kl_rc kl_func__enum_position(KL_FUNC_ARGS) {
     return kl_enum_fail(kl_utf8_valid(name) ? name : KL_S(""), kl_val_slice(&args[0]), err);
 }
 
-/* The text itself, if it is a label. */
+/* Returns the first argument unchanged if it is a label of the enum, and fails otherwise. */
 enum kl_rc kl_func__enum_value(KL_FUNC_ARGS) {
     KL_TRY(kl_func__enum_position(e, ev, args, ret, err));
     *ret = kl_val_text(kl_val_slice(&args[0]));

@@ -1,11 +1,11 @@
-/* FILE_URL: a link to a file, for whoever gets it. */
+/* FILE_URL: creates an expiring link that lets any holder download a file without logging in. */
 #include "auth/agent.h"
 #include "file/file.h"
 #include "sql/func/family.h"
 
 #define MAX_SECONDS (7 * 24 * 3600)
 
-/* (reference, seconds). NULL for a value that is no reference. */
+/* Implements file_url(reference, seconds). Returns NULL if the first argument is not a file reference. */
 enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
     struct kl_buf out = {0};

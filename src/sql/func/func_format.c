@@ -1,8 +1,9 @@
-/* to_char() of points in time, intervals; to_date() and to_timestamp() of text: PostgreSQL's template patterns.
+/* Formats and parses dates and times with PostgreSQL's template patterns: to_char() for timestamps and intervals, and
+ * to_date() and to_timestamp() for strings.
  *
- * A format is read pattern by pattern from one table; what is no pattern stands for itself (behind
- * a backslash and in double quotes always). FM before a pattern drops its padding, TH behind it adds
- * the ending of an ordinal number. */
+ * Both directions split the format into tokens using one table of patterns. Characters that do not form a pattern are
+ * literals, as are those after a backslash or inside double quotes. The prefix FM suppresses the padding of a pattern,
+ * and the suffix TH adds an ordinal suffix. */
 #include "sql/func/family.h"
 
 #include <stdio.h>
@@ -44,7 +45,8 @@ enum pattern {
     P_Y,
     P_Y_YYY
 };
-/* In the case it is written in: MONTH, Month, month; numbers in any. digits: of the field. */
+/* The template patterns. Patterns for names are case-sensitive (MONTH, Month, month), and numeric patterns are not.
+ * `digits` is the width of a numeric field; for AD and AM, 2 marks the spelling with periods. */
 static const struct pattern_word {
     const char *text;
     enum pattern pattern;
@@ -67,14 +69,14 @@ static bool has_case(enum pattern p) {
 }
 
 struct token {
-    const struct pattern_word *word; /* NULL: a literal character */
+    const struct pattern_word *word; /* the pattern, or NULL for a literal character */
     struct kl_slice literal;
-    bool fill, ordinal, upper_ordinal; /* fill: without FM */
+    bool fill, ordinal, upper_ordinal; /* `padded` is false if the pattern has the FM prefix */
     bool quoted;
 };
 
 static const struct pattern_word *word_at(struct kl_slice s) {
-    const int first = s.ptr[0] | ('a' - 'A'); /* this is asked for each row */
+    const int first = s.ptr[0] | ('a' - 'A'); /* compare first letters first, because this lookup runs for every row */
     for (size_t i = 0; first >= 'a' && i < KL_LEN(words); i++) {
         if ((words[i].text[0] | ('a' - 'A')) != first) {
             continue;
@@ -89,7 +91,8 @@ static const struct pattern_word *word_at(struct kl_slice s) {
     return NULL;
 }
 
-/* The next pattern or character of a format. in_quotes belongs to the reader. */
+/* Consumes the next pattern or literal character of the format *s. Returns false at the end. The caller preserves
+ * *in_quotes between calls. */
 static bool next_token(struct kl_slice *s, bool *in_quotes, struct token *t) {
     *t = (struct token){.fill = true};
     while (s->len > 0) {
@@ -136,7 +139,7 @@ static bool next_token(struct kl_slice *s, bool *in_quotes, struct token *t) {
     return true;
 }
 
-/* ---- writing ---- */
+/* ---- formatting ---- */
 
 static const char *const months[] = {"January", "February", "March", "April", "May", "June", "July", "August",
     "September", "October", "November", "December"};
@@ -144,11 +147,12 @@ static const char *const days[] = {"Sunday", "Monday", "Tuesday", "Wednesday", "
 static const char *const romans[] = {"I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"};
 
 struct broken {
-    int64_t year, month, mday, us; /* us: of the day, or all of an interval's time */
-    int32_t day;                   /* since 1970-01-01 */
+    int64_t year, month, mday, us; /* `us` is the time of day, or the whole time part of an interval, in microseconds */
+    int32_t day;                   /* days since 1970-01-01 */
     bool interval;
 };
 
+/* Splits a date, timestamp or interval into year, month, day and time. */
 static struct broken break_down(const struct kl_val *v) {
     struct broken b = {0};
     if (v->type == KL_T_INTERVAL) {
@@ -187,6 +191,8 @@ static int64_t power_of_ten(int n) {
     return v;
 }
 
+/* Appends a number, padded with zeros to `width` digits unless the token has FM, and followed by an ordinal suffix if
+ * the token has TH. */
 static void put_number(const struct token *t, int64_t v, int width, struct kl_buf *out) {
     char text[32], *end = text + sizeof(text), *at = end;
     for (int64_t rest = v; at == end || rest != 0 || (t->fill && end - at < width); rest /= 10) {
@@ -205,7 +211,8 @@ static void put_number(const struct token *t, int64_t v, int width, struct kl_bu
     }
 }
 
-/* A name in the case of the pattern: MONTH, Month, month. */
+/* Appends a name in the same letter case as the pattern (MONTH, Month or month), padded with spaces to `width` unless
+ * the token has FM. */
 static void put_name(const struct token *t, const char *name, int width, struct kl_buf *out) {
     char first = t->word->text[0], second = t->word->text[1];
     int n = 0;
@@ -229,8 +236,10 @@ static const char *dotted(const struct token *t, const char *plain, const char *
     return t->word->digits == 2 ? with_dots : plain;
 }
 
-#define NO_NUMBER INT64_MIN /* the pattern stands for something else */
+#define NO_NUMBER INT64_MIN /* returned for a pattern that is not one of the requested numeric fields */
 
+/* Returns the value of a numeric pattern that applies to both timestamps and intervals, or NO_NUMBER for any other
+ * pattern. */
 static int64_t number_of(const struct token *t, const struct broken *b) {
     int64_t hour = b->us / KL_US_PER_HOUR;
     int digits = t->word->digits;
@@ -262,7 +271,8 @@ static int64_t number_of(const struct token *t, const struct broken *b) {
     }
 }
 
-/* What only a point in time has. */
+/* Returns the value of a numeric pattern that requires a calendar date, such as the day of the week, or NO_NUMBER for
+ * any other pattern. */
 static int64_t number_of_day(const struct token *t, const struct broken *b) {
     int year, week, day, digits = t->word->digits;
     iso_week(b->day, &year, &week, &day);
@@ -291,6 +301,8 @@ static int64_t number_of_day(const struct token *t, const struct broken *b) {
     }
 }
 
+/* Appends the field for a pattern. Returns false for a time zone pattern, and for a pattern that does not apply to an
+ * interval. */
 static bool put_field(const struct token *t, const struct broken *b, struct kl_buf *out) {
     enum pattern p = t->word->pattern;
     int64_t hour = b->us / KL_US_PER_HOUR, n = number_of(t, b);
@@ -341,6 +353,8 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
     }
 }
 
+/* Appends the field for a time zone pattern; the zone is always UTC. Fails for any other pattern, which reaches this
+ * function only if it is invalid for an interval. */
 static enum kl_rc put_zone(const struct token *t, uint8_t type, struct kl_buf *out, struct kl_err *err) {
     bool zoned = type == KL_T_DATETIME;
     switch (t->word->pattern) {
@@ -381,7 +395,7 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
 struct fields {
     int64_t year, month, day, hour, minute, second, us, year_day, half, julian, seconds_of_day;
@@ -408,7 +422,8 @@ static enum kl_rc bad_field(const struct token *t, struct kl_slice s, struct kl_
         err, KL_E_TYPE, "invalid value \"%.*s\" for \"%s\"", (int)KL_MIN(s.len, (size_t)32), s.ptr, t->word->text);
 }
 
-/* ret_digits: how many there were. open: as many as there are. */
+/* Parses an unsigned number and stores its digit count in *ret_digits. Reads up to 9 digits if `any_width` is set, and
+ * otherwise at most the width of the pattern. */
 static enum kl_rc read_number(
     const struct token *t, bool open, struct kl_slice *s, int64_t *ret, int *ret_digits, struct kl_err *err) {
     struct kl_slice all = *s;
@@ -433,10 +448,13 @@ static bool read_name(struct kl_slice *s, const char *const *names, size_t n, si
     return false;
 }
 
+/* Expands a year that has fewer than four digits to the year nearest to 2020, as PostgreSQL does. */
 static int64_t full_year(int64_t year, int digits) {
     return digits >= 4 ? year : digits == 3 ? year + (year < 520 ? 2000 : 1000) : year < 70 ? year + 2000 : year + 1900;
 }
 
+/* Parses the non-numeric input of a pattern: a month or day name, a Roman month, AM or PM, or the sign of TZH. Does
+ * nothing for other patterns. */
 static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fields *f, struct kl_err *err) {
     int64_t v;
     switch (t->word->pattern) {
@@ -448,7 +466,7 @@ static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fi
         f->month = v + 1;
         return KL_OK;
     case P_RM:
-        for (size_t i = 12; i-- > 0;) { /* the longer ones first */
+        for (size_t i = 12; i-- > 0;) { /* Try longer numerals first, because shorter ones are their prefixes. */
             static const int order[] = {0, 4, 9, 1, 3, 5, 8, 10, 2, 6, 11, 7};
             if (read_name(s, &romans[order[i]], 1, 0, &v)) {
                 f->month = order[i] + 1;
@@ -478,6 +496,8 @@ static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fi
     }
 }
 
+/* Stores a parsed number in the field that the pattern denotes. Returns KL_E_UNSUPPORTED if the pattern cannot be used
+ * for parsing. */
 static enum kl_rc store_number(
     const struct token *t, int64_t v, int digits, struct kl_slice given, struct fields *f, struct kl_err *err) {
     switch (t->word->pattern) {
@@ -528,7 +548,7 @@ static enum kl_rc store_number(
     case P_D:
     case P_ID:
     case P_Q:
-        return KL_OK; /* they say nothing that the date does not */
+        return KL_OK; /* ignored, because the date determines these fields */
     default:
         return kl_fail(err, KL_E_UNSUPPORTED, "the pattern \"%s\" is not supported for reading", t->word->text);
     }
@@ -538,6 +558,7 @@ static bool is_word(enum pattern p) {
     return p == P_MONTH || p == P_MON || p == P_RM || p == P_DAY || p == P_DY || p == P_AM;
 }
 
+/* Parses the input for one pattern into `f`, and advances *s past it. */
 static enum kl_rc read_field(
     const struct token *t, bool open, struct kl_slice *s, struct fields *f, struct kl_err *err) {
     int64_t v;
@@ -563,6 +584,8 @@ static enum kl_rc out_of_range(struct kl_slice text, struct kl_err *err) {
         err, KL_E_TYPE, "date/time field value out of range: \"%.*s\"", (int)KL_MIN(text.len, (size_t)64), text.ptr);
 }
 
+/* Validates the parsed fields and combines them into a UTC timestamp in microseconds. A missing year, month or day
+ * defaults to 1. */
 static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t *ret, struct kl_err *err) {
     int64_t hour = f->hour, day;
     if (f->hour12) {
@@ -601,7 +624,8 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
     return KL_OK;
 }
 
-/* A separator of the format stands for any or none of the text; other characters for any one. */
+/* Skips the input that corresponds to a literal in the format. A space matches any whitespace, a separator matches one
+ * optional separator, and any other character matches exactly one character. */
 static void skip_literal(const struct token *t, struct kl_slice *s) {
     if (t->literal.len == 1 && is_space(*t->literal.ptr)) {
         skip_spaces(s);
@@ -617,9 +641,11 @@ static void skip_literal(const struct token *t, struct kl_slice *s) {
     }
 }
 
-/* The field may take all digits when no other field follows at once. */
+/* Returns true if the remaining format does not start with a pattern, so that the current field may consume more digits
+ * than its width. */
 static bool ends_field(struct kl_slice format) { return format.len == 0 || !word_at(format); }
 
+/* Parses a string according to a format, and returns the UTC timestamp in microseconds. */
 static enum kl_rc read_text(struct kl_slice text, struct kl_slice format, int64_t *ret, struct kl_err *err) {
     struct fields f = {0};
     struct kl_slice s = text;
@@ -628,7 +654,7 @@ static enum kl_rc read_text(struct kl_slice text, struct kl_slice format, int64_
     skip_spaces(&s);
     while (next_token(&format, &in_quotes, &t)) {
         if (s.len == 0) {
-            break; /* what is missing has its default */
+            break; /* the remaining fields keep their defaults */
         }
         if (t.word) {
             if (t.word->pattern != P_TZH && s.len > 0 && is_separator(*s.ptr) && *s.ptr != '-' && *s.ptr != '+') {

@@ -1,5 +1,5 @@
-/* Who asks, and identifiers. An identifier that is text may still become the uuid of a column it is
- * assigned to. */
+/* Functions that return the current user or role, or generate identifiers. Identifiers in text form are untyped, so
+ * they can be assigned to a UUID column. */
 #include "sql/func/family.h"
 #include "store/store.h"
 
@@ -69,7 +69,8 @@ enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err) {
     return KL_E_UNSUPPORTED;
 }
 
-/* Returns its argument, a _seq, unless that is provisional. bind/seq_columns.c inserts the calls. */
+/* Returns its argument, a _seq value, or fails if that value is provisional because its row is not committed.
+ * bind/seq_columns.c inserts the calls. */
 enum kl_rc kl_func__committed_seq(KL_FUNC_ARGS) {
     *ret = args[0];
     return kl_check_committed_seq(args[0].i, err);

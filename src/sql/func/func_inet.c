@@ -1,4 +1,5 @@
-/* Addresses and networks. Two are compared only within IPv4 or IPv6. */
+/* Network address functions and operators. An IPv4 address never contains or overlaps an IPv6 address, nor the
+ * reverse. */
 #include "sql/func/family.h"
 
 static bool same_bits(const struct kl_inet *a, const struct kl_inet *b, unsigned bits) {
@@ -7,7 +8,7 @@ static bool same_bits(const struct kl_inet *a, const struct kl_inet *b, unsigned
            (rest == 0 || (a->address[whole] ^ b->address[whole]) >> (8 - rest) == 0);
 }
 
-/* Whether the network of b holds a; strictly: and is larger. */
+/* Returns true if the network `b` contains `a`. If `strictly` is set, `b` must also have a shorter mask. */
 static bool is_within(const struct kl_val *a, const struct kl_val *b, bool strictly) {
     struct kl_inet x, y;
     kl_inet_of(a, &x);
@@ -73,7 +74,7 @@ enum kl_rc kl_func__inet_set_masklen(KL_FUNC_ARGS) {
     return kl_inet_val(&a, ev->arena, ret, err);
 }
 
-/* The bits behind the mask all 0, or all 1. */
+/* Returns the address with all host bits set to 1 if `ones` is true, or to 0 otherwise. */
 static enum kl_rc with_host(
     const struct kl_val *v, bool ones, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_inet a;

@@ -1,5 +1,5 @@
-/* Intervals and what is made of parts: age(), date_bin(), justify_*(), make_*(), AT TIME ZONE with a
- * fixed offset, OVERLAPS. The rules are PostgreSQL's; the time zone of the server is UTC. */
+/* Interval functions and constructors: age(), date_bin(), justify_*(), make_*(), AT TIME ZONE with a fixed offset, and
+ * OVERLAPS. They follow PostgreSQL's rules. The server's time zone is UTC. */
 #include "sql/func/family.h"
 
 #include <math.h>
@@ -37,7 +37,8 @@ static struct parts parts_of(int64_t us) {
     return p;
 }
 
-/* later - earlier in years, months and days, borrowing days from the month of the earlier one. */
+/* Returns `later` minus `earlier` in months, days and microseconds. If days must be borrowed, the length of the earlier
+ * timestamp's month is used. */
 static struct kl_interval difference(int64_t later, int64_t earlier) {
     bool negative = later < earlier;
     struct parts a = parts_of(negative ? earlier : later), b = parts_of(negative ? later : earlier);
@@ -96,7 +97,7 @@ static enum kl_rc settle(int64_t months, int64_t days, int64_t us, struct kl_val
     return KL_OK;
 }
 
-/* After a carry the smaller part has the sign of the bigger one. */
+/* Moves one unit between the two fields if their signs differ, so that *small gets the sign of *big. */
 static void same_sign(int64_t *small, int64_t unit, int64_t *big) {
     if (*big > 0 && *small < 0) {
         *small += unit;
@@ -136,13 +137,13 @@ enum kl_rc kl_func__justify_interval(KL_FUNC_ARGS) {
     return settle(months, days, us, ret, err);
 }
 
-/* ---- made of parts ---- */
+/* ---- constructors ---- */
 
 static int64_t int_arg(const struct kl_expr *e, const struct kl_val *args, uint32_t i) {
     return i < e->n_args ? args[i].i : 0;
 }
 
-/* (years, months, weeks, days, hours, minutes, seconds) */
+/* Implements make_interval(years, months, weeks, days, hours, minutes, seconds). Omitted arguments are 0. */
 enum kl_rc kl_func__make_interval(KL_FUNC_ARGS) {
     int64_t months, days, us;
     double seconds = e->n_args > 6 ? kl_expr__to_double(&args[6]) : 0;
@@ -188,8 +189,8 @@ enum kl_rc kl_func__make_timestamp(KL_FUNC_ARGS) {
 
 /* ---- AT TIME ZONE ---- */
 
-/* UTC and its names, and fixed offsets: '+02', '-05:30', '+0530'. Written alone PostgreSQL counts
- * offsets west of Greenwich, as POSIX does. */
+/* Accepts the names of UTC and fixed offsets such as '+02', '-05:30' and '+0530'. As in PostgreSQL and POSIX, a
+ * positive offset in a zone name means west of Greenwich. */
 bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us) {
     static const char *const names[] = {
         "utc", "gmt", "z", "zulu", "ut", "etc/utc", "uct", "etc/gmt", "universal", "etc/universal"};
@@ -224,7 +225,9 @@ bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us) {
 }
 
 static enum kl_rc shift(const struct kl_val *v, int64_t east, struct kl_val *ret, struct kl_err *err) {
-    bool zoned = v->type == KL_T_DATETIME; /* becomes the wall clock there; others the point in time */
+    /* A TIMESTAMPTZ is converted to local time in the zone. Any other value is a local time and is converted to
+     * TIMESTAMPTZ. */
+    bool zoned = v->type == KL_T_DATETIME;
     int64_t at = point_us(v), us;
     bool over = zoned ? __builtin_add_overflow(at, east, &us) : __builtin_sub_overflow(at, east, &us);
     return give_point(zoned ? KL_T_TIMESTAMP : KL_T_DATETIME, over ? INT64_MAX : us, ret, err);
@@ -246,14 +249,14 @@ enum kl_rc kl_func__timezone_interval(KL_FUNC_ARGS) {
     return shift(&args[1], args[0].iv.us, ret, err);
 }
 
-/* ---- OVERLAPS: half-open; a start behind its end changes places with it ---- */
+/* ---- OVERLAPS: periods are half-open, and the endpoints are swapped if the start is after the end ---- */
 
 struct period {
     int64_t from, to;
-    bool open; /* its end is not known */
+    bool open; /* true if one endpoint is NULL */
 };
 
-/* The earlier end comes first. false: neither end is known. */
+/* Builds a period with the earlier endpoint first. Returns false if both endpoints are NULL. */
 static bool period_of(const struct kl_val *from, const struct kl_val *to, struct period *ret) {
     if (from->null && to->null) {
         return false;
@@ -265,7 +268,7 @@ static bool period_of(const struct kl_val *from, const struct kl_val *to, struct
     return true;
 }
 
-/* An end that is not known matters only where the answer hangs on it. */
+/* Returns whether two periods overlap. The result is NULL only if it depends on an endpoint that is NULL. */
 static struct kl_val overlap_of(const struct period *first, const struct period *second) {
     if (first->from > second->from) {
         return overlap_of(second, first);
@@ -304,7 +307,7 @@ enum kl_rc kl_func__overlaps_intervals(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__isfinite(KL_FUNC_ARGS) {
-    *ret = kl_val_bool(true); /* there are no infinite dates here */
+    *ret = kl_val_bool(true); /* KalamDB has no infinite dates or intervals */
     return KL_OK;
 }
 
@@ -313,7 +316,7 @@ enum kl_rc kl_func__to_date_type(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* ---- operators and casts of intervals and times, for DuckDB ---- */
+/* ---- interval and time operators and casts that DuckDB queries call ---- */
 
 enum kl_rc kl_func__interval_div(KL_FUNC_ARGS) {
     return kl_expr__interval_scale(args[0].iv, kl_expr__to_double(&args[1]), true, ret, err);
@@ -333,7 +336,8 @@ enum kl_rc kl_func__to_interval(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* An interval by its parts and back: DuckDB has no sum of intervals. */
+/* Returns the months field of an interval. DuckDB cannot sum intervals, so queries use this function and the next three
+ * to split an interval into its fields and to reassemble it. */
 enum kl_rc kl_func__interval_months(KL_FUNC_ARGS) {
     *ret = kl_val_i64(args[0].iv.months);
     return KL_OK;

@@ -1,12 +1,13 @@
-/* Reading JSON: values below keys and indexes, what a value is, what it contains. The first argument is the document;
- * what a path does not reach is NULL, as is a value of another kind than the one asked for. */
+/* Functions that read JSON: extraction by key or index, type inspection, containment and ordering. The first argument
+ * is the document. Extraction returns NULL if the path does not exist or the value is not of the requested type. */
 #include "sql/func/family.h"
 
 #include <stdlib.h>
 
-#define COMPARISON_COST 30 /* steps of kl_eval_charge */
+#define COMPARISON_COST 30 /* steps charged to the budget for comparing two values */
 
-/* ptr NULL: nothing there. */
+/* Follows the keys and array indexes in args[1..] from the document args[0]. The result has a NULL ptr if the path does
+ * not exist. */
 static struct kl_slice follow(const struct kl_expr *e, const struct kl_val *args) {
     struct kl_slice at = kl_val_slice(&args[0]);
     for (uint32_t i = 1; i < e->n_args && at.ptr; i++) {
@@ -16,7 +17,8 @@ static struct kl_slice follow(const struct kl_expr *e, const struct kl_val *args
     return at;
 }
 
-/* One step of -> or ->>. PostgreSQL keeps a bare scalar as an array that holds it. */
+/* Applies the key or index of -> or ->>. As in PostgreSQL, a top-level scalar acts as a one-element array, so the
+ * indexes 0 and -1 return the scalar. */
 static struct kl_slice step(const struct kl_expr *e, const struct kl_val *args) {
     struct kl_slice whole = kl_val_slice(&args[0]);
     bool first = args[1].type != KL_T_TEXT && (args[1].i == 0 || args[1].i == -1);
@@ -26,7 +28,7 @@ static struct kl_slice step(const struct kl_expr *e, const struct kl_val *args) 
 }
 
 static void give_json(const struct kl_val *from, struct kl_slice at, struct kl_val *ret) {
-    if (at.ptr && (from->type == KL_T_JSON || kl_json_valid(at))) { /* a text need not be JSON */
+    if (at.ptr && (from->type == KL_T_JSON || kl_json_valid(at))) { /* a TEXT argument may contain invalid JSON */
         *ret = kl_val_str(KL_T_JSON, kl_slice_trim(at));
     }
 }
@@ -70,7 +72,7 @@ enum kl_rc kl_func__json_as_text(KL_FUNC_ARGS) { return give_text(ev, follow(e, 
 
 enum kl_rc kl_func__json_arrow_text(KL_FUNC_ARGS) { return give_text(ev, step(e, args), ret, err); }
 
-/* x IN (SELECT jsonb_array_elements_text(array)), with the elements cast to the type of x. */
+/* Implements x IN (SELECT jsonb_array_elements_text(array)). The elements are cast to the type of x. */
 enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
     struct kl_json_walk w;
     struct kl_slice key, element;
@@ -151,7 +153,7 @@ enum kl_rc kl_func__check_json(const struct kl_val *v, struct kl_err *err) {
                      err, KL_E_TYPE, "invalid input syntax for type json: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
 }
 
-/* ---- what it is ---- */
+/* ---- type and length ---- */
 
 enum kl_rc kl_func__json_typeof(KL_FUNC_ARGS) {
     static const char *const names[] = {[KL_JSON_NULL] = "null",
@@ -285,7 +287,7 @@ struct matching {
     struct kl_eval *ev;
     struct kl_arena *arena;
     unsigned depth;
-    enum kl_rc rc; /* not KL_OK: it ends here, with *err */
+    enum kl_rc rc; /* any code other than KL_OK stops the comparison; *err has the details */
     struct kl_err *err;
 };
 
@@ -307,7 +309,8 @@ static int order_numbers(struct kl_slice x, struct kl_slice y) {
     return kl_parse_double(x, &u.d) && kl_parse_double(y, &v.d) ? (u.d > v.d) - (u.d < v.d) : kl_slice_cmp(x, y);
 }
 
-/* Of two scalars, or of two values of different kinds. */
+/* Compares two scalars, or two values of different JSON types, in jsonb order. Returns a negative number, zero or a
+ * positive number. */
 static int order_scalars(struct matching *m, struct kl_slice a, struct kl_slice b) {
     static const int rank[] = {[KL_JSON_NULL] = 1,
         [KL_JSON_STRING] = 2,
@@ -343,6 +346,8 @@ static bool some_element_holds(struct matching *m, struct kl_slice array, struct
     return false;
 }
 
+/* Returns true if, for every member of the object `b`, the object `a` has a member with the same key whose value
+ * contains that of `b`. */
 static bool object_holds(struct matching *m, struct kl_slice a, struct kl_slice b) {
     struct kl_json_walk w;
     struct kl_slice k, v, key;
@@ -363,7 +368,8 @@ static bool object_holds(struct matching *m, struct kl_slice a, struct kl_slice 
     return true;
 }
 
-/* Every part of b is in a. At the top an array may hold a bare scalar. */
+/* Returns true if `a` contains `b`, as in the @> operator. At the top level, an array also contains a scalar that is
+ * one of its elements. */
 static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool top) {
     enum kl_json_kind x = kl_json_kind(a), y = kl_json_kind(b);
     struct kl_json_walk w;
@@ -407,10 +413,10 @@ enum kl_rc kl_func__json_holds(KL_FUNC_ARGS) { return contains(ev, &args[0], &ar
 
 enum kl_rc kl_func__json_is_held(KL_FUNC_ARGS) { return contains(ev, &args[1], &args[0], ret, err); }
 
-/* ---- order, as that of PostgreSQL's jsonb ---- */
+/* ---- ordering, as for PostgreSQL's jsonb ---- */
 
 struct part {
-    struct kl_slice key, value; /* an element has no key */
+    struct kl_slice key, value; /* the key is empty for an array element */
 };
 
 static int order_keys(const void *a, const void *b) {
@@ -418,7 +424,8 @@ static int order_keys(const void *a, const void *b) {
     return x.len != y.len ? (x.len > y.len) - (x.len < y.len) : kl_slice_cmp(x, y);
 }
 
-/* The n elements of an array, or the members of an object in the order of their keys. NULL: no room. */
+/* Returns the n elements of an array, or the n members of an object sorted by key. Returns NULL if the arena is
+ * full. */
 static struct part *parts_of(struct matching *m, struct kl_slice json, size_t n) {
     struct part *parts = KL_ARENA_ARRAY(m->arena, struct part, n + 1);
     bool object = kl_json_kind(json) == KL_JSON_OBJECT;
@@ -436,7 +443,8 @@ static struct part *parts_of(struct matching *m, struct kl_slice json, size_t n)
     return parts;
 }
 
-/* The longer container is the greater one; of two as long, the first part that differs decides. */
+/* Compares two JSON values. The container with more entries is the greater one. If both have the same length, the first
+ * differing key or value decides. */
 static int order_values(struct matching *m, struct kl_slice a, struct kl_slice b) {
     if (!kl_func__is_container(a) || kl_json_kind(a) != kl_json_kind(b)) {
         return order_scalars(m, a, b);

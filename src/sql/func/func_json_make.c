@@ -1,10 +1,10 @@
-/* Making and changing JSON. JSON is text here: what is built has no blanks between its parts, and what is kept of a
- * value stays as it was written. */
+/* Functions that build and modify JSON. JSON is stored as text. New objects and arrays are written without whitespace,
+ * and values that are copied from an argument keep their original formatting. */
 #include "sql/func/family.h"
 
 #include <math.h>
 
-/* ---- changing ---- */
+/* ---- modification ---- */
 
 static enum kl_rc finish(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     return kl_func__take(ev, out, type, ret, err);
@@ -24,7 +24,7 @@ static void put_member(struct kl_buf *out, bool *first, struct kl_slice k, struc
     kl_buf_slice(out, kl_slice_trim(v));
 }
 
-/* Two objects: the right one's members replace; anything else: arrays joined, others as elements. */
+/* Appends the concatenation of two objects. A member of `b` replaces a member of `a` that has the same key. */
 static void concat_objects(struct kl_buf *out, struct kl_slice a, struct kl_slice b, struct kl_arena *arena) {
     struct kl_json_walk w;
     struct kl_slice k, v, key;
@@ -93,7 +93,8 @@ static enum kl_rc no_delete(struct kl_slice json, bool index, struct kl_err *err
                                                            : kl_fail(err, KL_E_EXEC, "cannot delete from scalar");
 }
 
-/* Rewrites the value at a path: `with` NULL deletes it. create: a missing last step is added. */
+/* A change to the value at `path`: the value is replaced by *with, or deleted if `with` is NULL. If `create` is set, a
+ * missing last step of the path is added. */
 struct change {
     const struct kl_slice *with;
     bool create;
@@ -102,6 +103,8 @@ struct change {
 
 static void put_changed(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth);
 
+/* Appends the member or element that the path selects at this depth. At the last step, replaces or omits the value; at
+ * earlier steps, applies the change inside it. */
 static void put_part(
     struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v, const struct change *c, size_t depth) {
     bool last = depth + 1 == c->path->n;
@@ -120,6 +123,7 @@ static void put_part(
     }
 }
 
+/* Appends a copy of the object `at` with the change applied to the member that step `depth` of the path names. */
 static void change_object(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
     struct kl_slice key = c->path->steps[depth], k, v;
     struct kl_json_walk w;
@@ -143,6 +147,8 @@ static void change_object(struct kl_buf *out, struct kl_slice at, const struct c
     kl_buf_putc(out, '}');
 }
 
+/* Appends a copy of the array `at` with the change applied to the element at the index in step `depth` of the path. A
+ * negative index counts from the end. With `create`, an index that is out of range prepends or appends the value. */
 static void change_array(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
     struct kl_slice k, v;
     struct kl_json_walk w;
@@ -205,7 +211,7 @@ enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
         struct kl_json_path path = {.steps = {key}, .n = 1};
         return change(ev, json, &(struct change){.path = &path}, ret, err);
     }
-    kl_buf_init(&out, 0); /* from an array: the strings that equal it */
+    kl_buf_init(&out, 0); /* For an array, remove the string elements that equal the key. */
     kl_buf_putc(&out, '[');
     kl_json_walk(&w, json, false);
     while (kl_json_next(&w, &k, &v)) {
@@ -283,7 +289,7 @@ enum kl_rc kl_func__json_delete_path(KL_FUNC_ARGS) {
     return change(ev, kl_val_slice(&args[0]), &(struct change){.path = &path}, ret, err);
 }
 
-/* (target, path, value[, create_missing]) */
+/* Implements jsonb_set(target, path, value [, create_missing]). */
 enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
     struct kl_json_path path;
     struct kl_slice with = kl_val_slice(&args[2]), json = kl_val_slice(&args[0]);
@@ -297,7 +303,8 @@ enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
     return change(ev, json, &c, ret, err);
 }
 
-/* Each level is read again by those above it. */
+/* Appends a JSON value without its null object members, recursively. Each nesting level scans its contents again, so
+ * each level is charged to the budget. */
 static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl_eval *ev, struct kl_err *err) {
     enum kl_json_kind kind = kl_json_kind(at);
     struct kl_json_walk w;
@@ -327,7 +334,7 @@ static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl
 
 enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
     struct kl_buf out;
-    KL_TRY(kl_func__check_json(&args[0], err)); /* its depth is bounded, then */
+    KL_TRY(kl_func__check_json(&args[0], err)); /* valid JSON has a limited depth, which bounds the recursion */
     kl_buf_init(&out, 0);
     enum kl_rc rc = put_stripped(&out, kl_val_slice(&args[0]), ev, err);
     if (rc != KL_OK) {
@@ -337,13 +344,13 @@ enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
     return finish(ev, &out, KL_T_JSON, ret, err);
 }
 
-/* ---- building ---- */
+/* ---- construction ---- */
 
 static void put_point(struct kl_buf *out, const struct kl_val *v) {
     kl_buf_putc(out, '"');
     size_t from = out->len;
     kl_val_to_text(v, out);
-    for (size_t i = from; i < out->len; i++) { /* ISO 8601: a T between date and time */
+    for (size_t i = from; i < out->len; i++) { /* ISO 8601 separates the date and the time with a T */
         out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
     }
     kl_buf_puts(out, v->type == KL_T_DATETIME ? ":00\"" : "\"");
@@ -398,6 +405,8 @@ static void put_json_text(struct kl_buf *out, const struct kl_val *v) {
     kl_buf_slice(out, v->null ? KL_S("null") : kl_val_slice(v));
 }
 
+/* Builds a JSON array from the arguments, or an object from alternating keys and values. If `is_encoded` is set, the
+ * values are already JSON text and are copied unchanged. */
 static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool object, bool ready,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_buf out, key;
@@ -440,7 +449,7 @@ enum kl_rc kl_func__json_build_object(KL_FUNC_ARGS) { return build(e, ev, args, 
 
 enum kl_rc kl_func__json_build_array(KL_FUNC_ARGS) { return build(e, ev, args, false, false, ret, err); }
 
-/* The same of texts that are JSON already. */
+/* Builds an object like json_build_object, but from values that are already JSON text. */
 enum kl_rc kl_func__json_object_of(KL_FUNC_ARGS) { return build(e, ev, args, true, true, ret, err); }
 
 enum kl_rc kl_func__json_array_of(KL_FUNC_ARGS) { return build(e, ev, args, false, true, ret, err); }

@@ -1,5 +1,5 @@
-/* Letters: case, trimming, padding, translating, code points. Characters are those of UTF-8; case is that of the locale
- * C.UTF-8. */
+/* String functions that work on characters: case conversion, trimming, padding, translation and code points. Strings
+ * are UTF-8, and case conversion follows the C.UTF-8 locale. */
 #include "sql/func/family.h"
 
 #include <wctype.h>
@@ -10,11 +10,13 @@ static size_t put_char(char *out, uint32_t code) {
     return b.len;
 }
 
+/* Converts a string to upper or lower case. Fails on non-ASCII input if the C.UTF-8 locale is not installed. */
 static enum kl_rc map_case(
     struct kl_eval *ev, struct kl_slice s, bool to_upper, struct kl_val *ret, struct kl_err *err) {
     const char from = to_upper ? 'a' : 'A';
     char *out;
-    KL_TRY(kl_expr__text_room(ev, s.len * 3 + 4, &out, err)); /* a letter and its other case differ by a byte at most */
+    /* ample space: changing case adds at most one byte per letter */
+    KL_TRY(kl_expr__text_room(ev, s.len * 3 + 4, &out, err));
     size_t n = 0;
     for (size_t i = 0; i < s.len;) {
         uint32_t code = (uint8_t)s.ptr[i];
@@ -64,7 +66,8 @@ static bool among(struct kl_slice set, struct kl_slice ch) {
     return false;
 }
 
-/* Each character is looked for in all of the set. */
+/* Removes the characters of a set (by default a space) from the front, the back or both ends of a string. The set is
+ * searched linearly, so its length is charged for each character. */
 static enum kl_rc trim(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool front, bool back,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_val_slice(&args[0]), set = e->n_args > 1 ? kl_val_slice(&args[1]) : KL_S(" ");
@@ -97,7 +100,8 @@ enum kl_rc kl_func__ltrim(KL_FUNC_ARGS) { return trim(e, ev, args, true, false, 
 
 enum kl_rc kl_func__rtrim(KL_FUNC_ARGS) { return trim(e, ev, args, false, true, ret, err); }
 
-/* Repeats fill to `chars` characters; out NULL only counts bytes. */
+/* Writes `chars` characters by repeating `fill`, and returns their size in bytes. If `out` is NULL, only computes the
+ * size. */
 static size_t fill_with(struct kl_slice fill, uint64_t fill_chars, uint64_t chars, char *out) {
     uint64_t whole = chars / fill_chars;
     size_t part = kl_func__bytes_of(fill, chars % fill_chars);
@@ -111,6 +115,7 @@ static size_t fill_with(struct kl_slice fill, uint64_t fill_chars, uint64_t char
     return len;
 }
 
+/* Implements lpad() and rpad(). A string that is longer than the requested length is truncated. */
 static enum kl_rc pad(KL_FUNC_ARGS, bool left) {
     struct kl_slice s = kl_val_slice(&args[0]), fill = e->n_args > 2 ? kl_val_slice(&args[2]) : KL_S(" ");
     uint64_t want = args[1].i > 0 ? (uint64_t)args[1].i : 0, have = kl_utf8_len(s), fill_chars = kl_utf8_len(fill);
@@ -169,7 +174,7 @@ enum kl_rc kl_func__reverse(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* The place of a character in a set, counted in characters; false: not there. */
+/* Stores the zero-based character position of `code` in `set`. Returns false if the set does not contain it. */
 static bool place_of(struct kl_slice set, uint32_t code, size_t *ret) {
     uint32_t c;
     *ret = 0;
@@ -199,7 +204,7 @@ enum kl_rc kl_func__translate(KL_FUNC_ARGS) {
     if ((uint64_t)s.len * from.len > UINT32_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "translate() of a text and a set this long");
     }
-    KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err)); /* each character is looked for in all of the set */
+    KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err)); /* the set is searched linearly for each character */
     kl_buf_init(&out, 0);
     for (size_t i = 0; i < s.len;) {
         uint32_t code;

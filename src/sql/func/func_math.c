@@ -1,6 +1,6 @@
-/* Numeric functions. Where PostgreSQL has a numeric and a double version, a decimal argument takes
- * the exact one and an integer, as there, the double one; roots, powers and logarithms are always
- * doubles. */
+/* Mathematical functions. If PostgreSQL has both a numeric and a double precision version, a decimal argument selects
+ * the exact version, and an integer selects the double version, as in PostgreSQL. Roots, powers and logarithms are
+ * always computed as doubles. */
 #include "sql/func/family.h"
 
 #include <math.h>
@@ -53,7 +53,7 @@ enum kl_rc kl_func__sign(KL_FUNC_ARGS) {
         return KL_OK;
     }
     double d = kl_expr__to_double(&args[0]);
-    *ret = kl_val_double((d > 0) - (d < 0)); /* of NaN 0, as in PostgreSQL */
+    *ret = kl_val_double((d > 0) - (d < 0)); /* the sign of NaN is 0, as in PostgreSQL */
     return KL_OK;
 }
 
@@ -96,7 +96,7 @@ enum kl_rc kl_func__log10(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* log(base, x) */
+/* Implements log(base, x). */
 enum kl_rc kl_func__log_base(KL_FUNC_ARGS) {
     double base = kl_expr__to_double(&args[0]), d = kl_expr__to_double(&args[1]);
     KL_TRY(check_log(base, err));
@@ -145,7 +145,8 @@ PLAIN(degrees, d / 0.017453292519943295)
 PLAIN(radians, d * 0.017453292519943295)
 #undef PLAIN
 
-/* The argument must be finite (sin), or lie in [low, high]. */
+/* Defines a function that fails unless its argument is in [low, high]. The bounds for sin, cos and tan only exclude
+ * infinity. */
 #define WITHIN(name, call, low, high)                                                                                  \
     enum kl_rc kl_func__##name(KL_FUNC_ARGS) {                                                                         \
         double d = kl_expr__to_double(&args[0]);                                                                       \
@@ -191,7 +192,7 @@ static uint64_t greatest_divisor(uint64_t a, uint64_t b) {
     return a;
 }
 
-/* Of the integer type that a call gives. */
+/* Returns the maximum value of the call's integer result type. */
 static uint64_t greatest(const struct kl_expr *e) { return e->type.id == KL_T_INT ? INT32_MAX : INT64_MAX; }
 
 enum kl_rc kl_func__gcd(KL_FUNC_ARGS) {
@@ -218,7 +219,7 @@ enum kl_rc kl_func__factorial(KL_FUNC_ARGS) {
     if (args[0].i < 0) {
         return kl_fail(err, KL_E_EXEC, "factorial of a negative number is undefined");
     }
-    if (args[0].i > 33) { /* 34! has 39 digits */
+    if (args[0].i > 33) { /* 34! has 39 digits, which exceeds the precision of DECIMAL */
         return kl_expr__out_of_range(KL_T_DECIMAL, err);
     }
     for (int64_t i = 2; i <= args[0].i; i++) {
@@ -228,14 +229,14 @@ enum kl_rc kl_func__factorial(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* The quotient without its fraction. */
+/* Implements div(a, b), which returns the quotient truncated toward zero. */
 enum kl_rc kl_func__div(KL_FUNC_ARGS) {
     struct kl_val v;
     struct kl_dec a = kl_expr__to_dec(&args[0]), b = kl_expr__to_dec(&args[1]);
     if (b.v == 0) {
         return kl_expr__div_zero(err);
     }
-    KL_TRY(kl_expr__dec_mod(a, b, &v, err)); /* a less its remainder divides evenly */
+    KL_TRY(kl_expr__dec_mod(a, b, &v, err)); /* subtract the remainder first, so that the division is exact */
     struct kl_dec rest = {.v = -kl_val_dec(&v), .scale = v.scale};
     KL_TRY(kl_expr__dec_add(a, rest, &v, err));
     struct kl_dec even = {.v = kl_val_dec(&v), .scale = v.scale};
@@ -310,8 +311,8 @@ enum kl_rc kl_func__bit_not(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* As the machine does it: the distance counts modulo the width (a SMALLINT is shifted as an INT), and
- * what is pushed out is lost. */
+/* Implements <<. As in hardware, the shift count is taken modulo the width of the type, and bits that are shifted out
+ * are lost. A SMALLINT is shifted as an INT. */
 enum kl_rc kl_func__shift_left(KL_FUNC_ARGS) {
     unsigned wide = e->type.id == KL_T_BIGINT ? 63 : 31;
     uint64_t v = (uint64_t)args[0].i << ((uint64_t)args[1].i & wide);

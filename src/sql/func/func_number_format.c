@@ -1,13 +1,13 @@
-/* to_char() of numbers: PostgreSQL's template patterns, without RN, V, EEEE, B and C.
+/* Implements to_char() for numbers with PostgreSQL's template patterns, except RN, V, EEEE, B and C.
  *
- * The template is read twice: first how many digits it has room for, then it is filled. */
+ * The template is read twice. The first pass counts its digit positions, and the second pass writes the output. */
 #include "sql/func/family.h"
 
 #include <float.h>
 #include <math.h>
 #include <stdio.h>
 
-#define MAX_DIGITS 400 /* of a double, and of a template */
+#define MAX_DIGITS 400 /* maximum number of digits in a double and in a template */
 
 enum pattern {
     LITERAL,
@@ -38,7 +38,8 @@ struct item {
     struct kl_slice text;
 };
 
-/* The next part of a template; text in double quotes stands for itself. */
+/* Consumes the next pattern or literal character of a template. Text in double quotes is literal. Returns false at the
+ * end. */
 static bool next_item(struct kl_slice *format, bool *in_quotes, struct item *ret) {
     while (format->len > 0 && format->ptr[0] == '"') {
         *in_quotes = !*in_quotes;
@@ -68,13 +69,16 @@ static bool next_item(struct kl_slice *format, bool *in_quotes, struct item *ret
 }
 
 struct template {
-    size_t whole, part;           /* digits before and after the point */
-    size_t first_zero, last_zero; /* places of the first and last 0 among all digits, from 1; 0: none */
-    size_t sign_at;               /* digits before S */
+    size_t whole, part; /* number of digit positions before and after the decimal point */
+    /* 1-based positions of the first and last 0 among all digit positions, or 0 if there is none */
+    size_t first_zero, last_zero;
+    size_t sign_at; /* number of digit positions before the S pattern */
     bool point, trim, sign, angles, own_sign, plus_only, ordinal;
     bool sign_behind;
 };
 
+/* Scans a template and records its digit positions and sign options in `t`. Fails if it has conflicting or unsupported
+ * patterns, or too many digits. */
 static enum kl_rc read_template(struct kl_slice format, struct template *t, struct kl_err *err) {
     struct kl_slice rest = format;
     struct item item;
@@ -138,15 +142,15 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
                : KL_OK;
 }
 
-/* ---- the number ---- */
+/* ---- converting the number to digits ---- */
 
 struct digits {
     bool negative, too_long;
-    char text[2 * MAX_DIGITS + 8]; /* whole, then part */
+    char text[2 * MAX_DIGITS + 8]; /* the integer digits followed by the fractional digits, without a decimal point */
     size_t whole, part;
 };
 
-/* Rounds half away from zero, as numeric does. */
+/* Adds one to the last digit and propagates the carry. This rounds half away from zero, as the numeric type does. */
 static void round_up(struct digits *d) {
     size_t i = d->whole + d->part;
     while (i > 0 && d->text[i - 1] == '9') {
@@ -161,7 +165,8 @@ static void round_up(struct digits *d) {
     d->whole++;
 }
 
-/* v: a number, or the text of one, as DuckDB hands on what is exact. */
+/* Converts an exact number to digits, rounded to `part` fractional digits. `v` is a number, or a number in text form,
+ * which is how DuckDB passes exact values. */
 static void take_decimal(const struct kl_val *v, size_t part, struct digits *d) {
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);
@@ -180,23 +185,24 @@ static void take_decimal(const struct kl_val *v, size_t part, struct digits *d) 
             round_up(d);
         }
     }
-    d->negative = d->negative && strspn(d->text, "0") < d->whole + d->part; /* no -0 */
+    d->negative = d->negative && strspn(d->text, "0") < d->whole + d->part; /* avoid a negative zero */
     kl_buf_deinit(&text);
 }
 
-/* As in PostgreSQL the letters of NaN and Infinity take the places of digits. */
+/* Converts NaN or Infinity. As in PostgreSQL, the letters of the name occupy the digit positions. */
 static enum kl_rc take_name(double v, const struct template *t, struct digits *d, struct kl_err *err) {
     const char *name = isnan(v) ? "NaN" : "Infinity";
     d->negative = v < 0;
     d->whole = strlen(name);
-    d->part = d->whole > t->whole ? t->part : 0; /* # in all places */
+    d->part = d->whole > t->whole ? t->part : 0; /* if the name does not fit, the fraction is also filled with # */
     memcpy(d->text, name, d->whole);
     return t->ordinal && !t->point && !d->negative && d->whole <= t->whole
                ? kl_fail(err, KL_E_EXEC, "\"%s\" is not a number", name)
                : KL_OK;
 }
 
-/* No more digits than a double has. */
+/* Converts a finite double to digits. The `part` fractional digits are reduced so that they do not exceed the precision
+ * of a double. */
 static void take_double(double v, size_t part, struct digits *d) {
     char text[2 * MAX_DIGITS];
     size_t whole = (size_t)snprintf(text, sizeof(text), "%.0f", fabs(v));
@@ -209,14 +215,14 @@ static void take_double(double v, size_t part, struct digits *d) {
     memcpy(d->text + d->whole, text + (size_t)n - part, part);
 }
 
-/* ---- filling in ---- */
+/* ---- writing the output ---- */
 
 struct filler {
     const struct template *t;
     const struct digits *d;
     struct kl_buf *out;
-    size_t at;       /* digits of the template so far */
-    size_t relevant; /* digits after the point that FM leaves */
+    size_t at;       /* number of digit positions of the template processed so far */
+    size_t relevant; /* number of fractional digits that remain after FM removes trailing zeros */
     bool signed_, begun, pointed, ended;
 };
 
@@ -239,11 +245,13 @@ static void put_sign(struct filler *f) {
 
 static void put_blank(struct filler *f) { kl_buf_puts(f->out, f->t->trim ? "" : " "); }
 
+/* Appends the digit, leading zero or padding for one position before the decimal point. */
 static void put_whole(struct filler *f) {
     const struct template *t = f->t;
     size_t spaces = t->whole - f->d->whole, place = f->at + 1;
     bool filled = t->first_zero > 0 && place >= t->first_zero;
-    /* 0.5 is .5 where no 0 asks for more; FM leaves a 0 before a point with nothing behind it. */
+    /* 0.5 is written as .5 unless a 0 pattern requires the zero. FM keeps the zero if no digits follow the decimal
+     * point. */
     bool hidden = f->at == spaces && f->d->text[0] == '0' && t->part > 0 && !t->first_zero;
     if (f->at < spaces && !filled) {
         put_blank(f);
@@ -266,10 +274,12 @@ static void put_part(struct filler *f, bool zero) {
     }
 }
 
-/* 12 in the template "99." has none, ## has. */
+/* Returns true if the decimal point is written. With the template "99.", the number 12 has no point, but the overflow
+ * marker ## has one. */
 static bool has_point(const struct filler *f) { return f->d->part > 0 || (f->d->too_long && f->t->point); }
 
-/* Behind the last digit that is shown, or the point when FM leaves none behind it. */
+/* Appends the trailing sign or closing angle bracket once the last displayed digit has been written, or the decimal
+ * point if FM leaves no digits after it. */
 static void put_end(struct filler *f) {
     const struct template *t = f->t;
     bool pointed = f->pointed || !has_point(f);
@@ -295,6 +305,7 @@ static void put_ordinal(struct filler *f, bool upper) {
     kl_buf_putc(f->out, (char)(upper ? end[1] - 32 : end[1]));
 }
 
+/* Appends the output for one pattern or literal of the template. */
 static void put_item(struct filler *f, const struct item *item) {
     bool negative = f->d->negative, trim = f->t->trim;
     switch (item->pattern) {

@@ -1,4 +1,4 @@
-/* Texts for others to read: quoting for SQL, format(). */
+/* Functions that quote SQL literals and identifiers, and format(). */
 #include "sql/func/family.h"
 
 /* ---- quoting ---- */
@@ -15,7 +15,7 @@ static void put_literal(struct kl_buf *out, struct kl_slice s) {
     kl_buf_putc(out, '\'');
 }
 
-/* PostgreSQL's words that are no plain names. */
+/* Returns true if `s` is a PostgreSQL keyword that must be quoted when used as an identifier. */
 static bool is_keyword(struct kl_slice s) {
     static const char *const words[] = {"all", "analyse", "analyze", "and", "any", "array", "as", "asc", "asymmetric",
         "authorization", "between", "bigint", "binary", "bit", "boolean", "both", "case", "cast", "char", "character",
@@ -75,15 +75,15 @@ enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* ---- format(pattern, arguments ..) ---- */
+/* ---- format(template, arguments...) ---- */
 
 #define DIRECTIVE_STEPS 100
 
 struct directive {
-    int64_t position; /* 0: the next one */
+    int64_t position; /* 1-based number of the argument to format, or 0 for the next argument */
     int64_t width;
     bool left, width_from_args;
-    int64_t width_position; /* 0: the next one */
+    int64_t width_position; /* 1-based number of the argument that holds the width, or 0 for the next argument */
     char kind;
 };
 
@@ -104,7 +104,7 @@ static enum kl_rc ends_early(struct kl_err *err) {
     return rc;
 }
 
-/* [position$][-][width] kind, behind the %. */
+/* Parses the part of a format specifier that follows the percent sign: [position$][-][width]type. */
 static enum kl_rc read_directive(struct kl_slice s, size_t *at, struct directive *ret, struct kl_err *err) {
     int64_t n;
     *ret = (struct directive){0};
@@ -154,6 +154,7 @@ static enum kl_rc argument(
     return KL_OK;
 }
 
+/* Reads the width from an argument if the specifier uses an asterisk. A negative width selects left alignment. */
 static enum kl_rc width_of(
     const struct kl_expr *e, const struct kl_val *args, int64_t *next, struct directive *d, struct kl_err *err) {
     uint32_t i = 0;
@@ -175,6 +176,7 @@ static enum kl_rc width_of(
     return d->width > INT32_MAX || d->width < 0 ? kl_expr__out_of_range(KL_T_INT, err) : KL_OK;
 }
 
+/* Appends one argument in the form that the specifier selects (s, I or L), padded with spaces to its width. */
 static enum kl_rc put_directive(
     const struct directive *d, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
     struct kl_buf text, cell;

@@ -1,4 +1,5 @@
-/* regexp_*(), substring(text FROM pattern) and SIMILAR TO. Positions count characters. */
+/* Implements the regexp_*() functions, substring(string FROM pattern) and SIMILAR TO. Positions in arguments and
+ * results are counted in characters. */
 #include "sql/func/family.h"
 #include "sql/regex/regex.h"
 
@@ -33,7 +34,7 @@ static enum kl_rc no_global(bool global, const char *func, struct kl_err *err) {
     return global ? kl_fail(err, KL_E_EXEC, "%s() does not support the \"global\" option", func) : KL_OK;
 }
 
-/* ---- one match after another ---- */
+/* ---- iterating over matches ---- */
 
 struct search {
     struct kl_eval *ev;
@@ -41,7 +42,7 @@ struct search {
     struct kl_slice text;
     size_t at;
     bool done;
-    size_t n; /* in m: captures that are wanted, and the whole */
+    size_t n; /* number of spans used in `m`: the whole match plus the capture groups */
     struct kl_regex_span m[GROUPS];
 };
 
@@ -54,13 +55,14 @@ static enum kl_rc begin(struct search *s, struct kl_eval *ev, const struct kl_va
     for (; start > 1 && s->at < s->text.len; start--) {
         s->at += kl_utf8_char(kl_slice_from(s->text, s->at), NULL);
     }
-    s->done = start > 2 || (start == 2 && s->at > s->text.len); /* behind the end */
+    s->done = start > 2 || (start == 2 && s->at > s->text.len); /* the start position is past the end of the string */
     KL_TRY(kl_regex_get(ev->steps, kl_val_slice(&args[1]), flags, &s->re, err));
     s->n = kl_regex_captures(s->re) + 1;
     return KL_OK;
 }
 
-/* An empty match moves on by a character. */
+/* Finds the next match and sets *ret to false if there is none. After an empty match, the search advances by one
+ * character. */
 static enum kl_rc next(struct search *s, bool *ret, struct kl_err *err) {
     *ret = false;
     if (s->done) {
@@ -82,7 +84,8 @@ static enum kl_rc next(struct search *s, bool *ret, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Capture 0 is the whole match; ptr NULL: it took no part. */
+/* Returns the text of capture group i, where 0 is the whole match. The result has a NULL ptr if the group did not
+ * participate in the match. */
 static struct kl_slice capture(const struct search *s, unsigned i) {
     const struct kl_regex_span *m = &s->m[i];
     return i >= s->n || m->from < 0 ? KL_SLICE_NONE
@@ -107,7 +110,8 @@ enum kl_rc kl_func__regexp_like(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* substring(text FROM pattern): the first parenthesised part, else all of the match. */
+/* Implements substring(string FROM pattern). Returns the first capture group, or the whole match if the pattern has no
+ * groups. */
 enum kl_rc kl_func__regexp_substring(KL_FUNC_ARGS) {
     struct search s;
     bool found;
@@ -119,7 +123,7 @@ enum kl_rc kl_func__regexp_substring(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* (text, pattern[, start[, n[, flags[, capture]]]]) */
+/* Implements regexp_substr(string, pattern [, start [, n [, flags [, group]]]]). */
 enum kl_rc kl_func__regexp_substr(KL_FUNC_ARGS) {
     struct search s;
     int64_t start, nth, part = e->n_args > 5 ? args[5].i : 0;
@@ -142,7 +146,7 @@ enum kl_rc kl_func__regexp_substr(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* (text, pattern[, start[, flags]]) */
+/* Implements regexp_count(string, pattern [, start [, flags]]). */
 enum kl_rc kl_func__regexp_count(KL_FUNC_ARGS) {
     struct search s;
     int64_t start, n = 0;
@@ -162,7 +166,7 @@ enum kl_rc kl_func__regexp_count(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* (text, pattern[, start[, n[, end[, flags[, capture]]]]]) */
+/* Implements regexp_instr(string, pattern [, start [, n [, endoption [, flags [, group]]]]]). */
 enum kl_rc kl_func__regexp_instr(KL_FUNC_ARGS) {
     struct search s;
     int64_t start, nth, at_end = e->n_args > 4 ? args[4].i : 0, part = e->n_args > 6 ? args[6].i : 0;
@@ -191,7 +195,8 @@ enum kl_rc kl_func__regexp_instr(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* Appends and charges the replacement of one match. \1 .. \9 and \& stand for parts of the match. */
+/* Appends the replacement for one match and charges it to the budget. \1 to \9 insert a capture group, and \& inserts
+ * the whole match. */
 static enum kl_rc put_replacement(
     const struct search *s, struct kl_slice with, struct kl_buf *out, struct kl_err *err) {
     KL_TRY(kl_eval_charge(s->ev, with.len, err));
@@ -212,7 +217,8 @@ static enum kl_rc put_replacement(
     return KL_OK;
 }
 
-/* Replaces match `nth`, or every one from it on (0: all). */
+/* Appends the searched string with every match replaced if `all` is set, or otherwise with only match number `nth`
+ * replaced. */
 static enum kl_rc replace(
     struct search *s, struct kl_slice with, int64_t nth, bool all, struct kl_buf *out, struct kl_err *err) {
     size_t copied = 0;
@@ -248,7 +254,7 @@ static enum kl_rc replaced(struct kl_eval *ev, struct search *s, const struct kl
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* (text, pattern, replacement[, flags]) */
+/* Implements regexp_replace(string, pattern, replacement [, flags]). */
 enum kl_rc kl_func__regexp_replace(KL_FUNC_ARGS) {
     struct search s;
     unsigned flags;
@@ -258,7 +264,7 @@ enum kl_rc kl_func__regexp_replace(KL_FUNC_ARGS) {
     return replaced(ev, &s, &args[2], 1, global, ret, err);
 }
 
-/* (text, pattern, replacement, start[, n[, flags]]) */
+/* Implements regexp_replace(string, pattern, replacement, start [, n [, flags]]). */
 enum kl_rc kl_func__regexp_replace_from(KL_FUNC_ARGS) {
     struct search s;
     int64_t start, nth;
@@ -271,7 +277,7 @@ enum kl_rc kl_func__regexp_replace_from(KL_FUNC_ARGS) {
     return replaced(ev, &s, &args[2], nth, nth == 0 || (e->n_args < 5 && global), ret, err);
 }
 
-/* ---- as JSON, for what is an array in PostgreSQL ---- */
+/* ---- functions that return arrays in PostgreSQL; these return the arrays as JSON text ---- */
 
 static void put_captures(const struct search *s, struct kl_buf *out) {
     unsigned first = (s->n - 1) ? 1 : 0;
@@ -314,7 +320,8 @@ static enum kl_rc put_all(struct search *s, bool all, struct kl_buf *out, struct
     return KL_OK;
 }
 
-/* What lies between the matches; an empty match at an end of the text splits nothing. */
+/* Appends the substrings between the matches as a JSON array. An empty match does not split at either end of the string
+ * or directly after the previous match. */
 static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err *err) {
     size_t from = 0;
     kl_buf_putc(out, '[');
@@ -337,6 +344,8 @@ static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err 
     return KL_OK;
 }
 
+/* Returns a JSON array of the substrings between the matches if `split` is set, or otherwise of the capture groups of
+ * the matches. */
 static enum kl_rc listed(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool split,
     struct kl_val *ret, struct kl_err *err) {
     struct search s;
@@ -360,7 +369,7 @@ enum kl_rc kl_func__regexp_split(KL_FUNC_ARGS) { return listed(e, ev, args, true
 
 /* ---- SIMILAR TO ---- */
 
-/* PostgreSQL's pattern as a regular expression of the whole text. */
+/* Translates a SIMILAR TO pattern into a regular expression that must match the whole string. */
 static void similar_pattern(struct kl_slice p, struct kl_slice escape, struct kl_buf *out) {
     bool in_set = false;
     kl_buf_puts(out, "^(?:");
@@ -393,7 +402,7 @@ static void similar_pattern(struct kl_slice p, struct kl_slice escape, struct kl
     kl_buf_puts(out, ")$");
 }
 
-/* (text, pattern[, escape]) */
+/* Implements similar_to(string, pattern [, escape]). */
 enum kl_rc kl_func__similar_to(KL_FUNC_ARGS) {
     struct kl_slice escape = e->n_args > 2 ? kl_val_slice(&args[2]) : KL_S("\\");
     struct kl_buf pattern;

@@ -1,16 +1,16 @@
-/* Text search: x @@ 'words', RANK() and HIGHLIGHT(), and PostgreSQL's functions over tsvector and tsquery, which are
- * texts in the form in which PostgreSQL shows them. */
+/* Text search: the @@ operator, RANK(), HIGHLIGHT(), and PostgreSQL's tsvector and tsquery functions. Values of these
+ * two types are strings in PostgreSQL's output format. */
 #include "sql/func/family.h"
 #include "text/text.h"
 
-#define LANGUAGE KL_S("english") /* where none is named */
+#define LANGUAGE KL_S("english") /* default for calls without a language argument */
 
-/* NULL: none is named. */
+/* Resolves a language argument. Uses the default language if `v` is NULL. */
 static enum kl_rc language_of(const struct kl_val *v, int *ret, struct kl_err *err) {
     return kl_text_language(v ? kl_val_slice(v) : LANGUAGE, ret, err);
 }
 
-/* ---- making vectors and queries ---- */
+/* ---- building tsvector and tsquery values ---- */
 
 enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
     size_t last = e->n_args - 1;
@@ -57,7 +57,7 @@ enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__tsvector_length(KL_FUNC_ARGS) {
     int64_t words = 0;
-    for (uint32_t i = 0; i < args[0].len; i++) { /* a blank stands only between words */
+    for (uint32_t i = 0; i < args[0].len; i++) { /* spaces occur only between the words of a tsvector */
         words += i == 0 || args[0].s[i] == ' ';
     }
     *ret = kl_val_int(KL_T_INT, words);
@@ -79,7 +79,8 @@ static enum kl_rc match_vector(struct kl_eval *ev, const struct kl_val *vector, 
 enum kl_rc kl_func__vector_matches(KL_FUNC_ARGS) { return match_vector(ev, &args[0], &args[1], ret, err); }
 enum kl_rc kl_func__matches_vector(KL_FUNC_ARGS) { return match_vector(ev, &args[1], &args[0], ret, err); }
 
-/* What `text @@ x` looks for: words, or a tsquery. The language comes third. */
+/* Returns the parsed query of `text @@ query` and of similar calls. The second argument is a tsquery if `stored` is
+ * set, and search words otherwise. The optional third argument is the language. */
 static enum kl_rc query_of(const struct kl_expr *e, const struct kl_val *args, bool stored, int *language,
     struct kl_text_query **ret, struct kl_err *err) {
     const struct kl_val *v = &args[1];
@@ -101,7 +102,7 @@ static enum kl_rc match(KL_FUNC_ARGS, bool stored) {
 enum kl_rc kl_func__text_matches(KL_FUNC_ARGS) { return match(e, ev, args, ret, err, false); }
 enum kl_rc kl_func__text_matches_query(KL_FUNC_ARGS) { return match(e, ev, args, ret, err, true); }
 
-/* ---- ranks ---- */
+/* ---- ranking ---- */
 
 static enum kl_rc rank(KL_FUNC_ARGS, bool stored) {
     struct kl_text_query *q;
@@ -131,7 +132,7 @@ enum kl_rc kl_func__rank_vector(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* ---- highlights ---- */
+/* ---- highlighting ---- */
 
 static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int language, const struct kl_val *text,
     const struct kl_text_marks *m, struct kl_val *ret, struct kl_err *err) {
@@ -145,7 +146,7 @@ static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int lan
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* HTML that is safe to show, whatever the text holds. */
+/* Implements highlight(). The input text is HTML-escaped, so the result is safe to display. */
 static enum kl_rc highlight_html(KL_FUNC_ARGS, bool stored) {
     static const struct kl_text_marks marks = {KL_S("<mark>"), KL_S("</mark>"), 35, true};
     struct kl_text_query *q;
@@ -157,6 +158,7 @@ static enum kl_rc highlight_html(KL_FUNC_ARGS, bool stored) {
 enum kl_rc kl_func__highlight(KL_FUNC_ARGS) { return highlight_html(e, ev, args, ret, err, false); }
 enum kl_rc kl_func__highlight_query(KL_FUNC_ARGS) { return highlight_html(e, ev, args, ret, err, true); }
 
+/* Applies one ts_headline option. Returns false if the name is unknown or the value is invalid. */
 static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_text_marks *m, int64_t *least) {
     int64_t n = 0;
     if (kl_slice_ieq_str(name, "StartSel")) {
@@ -179,7 +181,8 @@ static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_t
     return true;
 }
 
-/* StartSel=<b>, StopSel=</b>, MaxWords=35, MinWords=15, HighlightAll=false. Passages have as many words as they may. */
+/* Parses the options of ts_headline, such as "StartSel=<b>, StopSel=</b>, MaxWords=35, MinWords=15,
+ * HighlightAll=false". MinWords is only validated, because an excerpt always has as many words as MaxWords allows. */
 static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struct kl_err *err) {
     int64_t least = 0;
     while (s.len > 0) {

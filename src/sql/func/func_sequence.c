@@ -1,7 +1,8 @@
-/* The functions of sequences. They read the name in their first argument, and leave the rest to the request. */
+/* Sequence functions such as nextval(). They parse the name in their first argument, and delegate the operation to the
+ * session's sequence callback. */
 #include "sql/func/family.h"
 
-/* [[database.]namespace.]name, each with or without quotes. */
+/* Splits [[database.]namespace.]name into c->ns and c->name. Each part may be in double quotes. */
 static void split_name(struct kl_slice text, struct kl_sequence_call *c) {
     for (size_t from = 0, to = 0; to <= text.len; to++) {
         if (to == text.len || text.ptr[to] == '.') {
@@ -14,7 +15,7 @@ static void split_name(struct kl_slice text, struct kl_sequence_call *c) {
     }
 }
 
-/* name: NULL for lastval(). */
+/* Runs a sequence operation and stores its value in *ret. `name` is NULL for lastval(). */
 static enum kl_rc call(
     struct kl_eval *ev, const struct kl_val *name, struct kl_sequence_call c, struct kl_val *ret, struct kl_err *err) {
     if (ev->session == NULL || ev->session->sequences == NULL) {

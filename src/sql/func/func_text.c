@@ -1,8 +1,8 @@
-/* Parts of texts, lengths, concatenation. Positions and lengths count characters, as in PostgreSQL; text is valid
- * UTF-8. Results that are a part of an argument borrow it. */
+/* String functions for substrings, lengths and concatenation. Strings are valid UTF-8, and positions and lengths are
+ * counted in characters, as in PostgreSQL. A result that is a substring of an argument borrows the argument's
+ * memory. */
 #include "sql/func/family.h"
 
-/* Bytes of the first n characters. */
 size_t kl_func__bytes_of(struct kl_slice s, uint64_t n) {
     size_t i = 0;
     for (; i < s.len && n > 0; n--) {
@@ -40,7 +40,7 @@ enum kl_rc kl_func__starts_with(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* ---- parts ---- */
+/* ---- substrings ---- */
 
 enum kl_rc kl_func__substr(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
@@ -63,7 +63,7 @@ enum kl_rc kl_func__substr(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* Characters to keep for a count that may be negative ("all but the last n"). */
+/* Returns the number of characters that left() or right() keeps. A negative n means all but -n characters. */
 static uint64_t keep(struct kl_slice s, int64_t n) {
     if (n >= 0) {
         return (uint64_t)n;
@@ -85,7 +85,7 @@ enum kl_rc kl_func__right(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* The n-th field between delimiters, from the front (n > 0). */
+/* Returns field n of a delimited string, counting from 1, or KL_SLICE_NONE if there are fewer fields. */
 static struct kl_slice field(struct kl_slice s, struct kl_slice delimiter, int64_t n) {
     for (;; n--) {
         const char *at = find(s, delimiter);
@@ -157,7 +157,7 @@ enum kl_rc kl_func__replace(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* ---- of any types ---- */
+/* ---- concatenation and other functions ---- */
 
 enum kl_rc kl_func__concat(KL_FUNC_ARGS) {
     struct kl_buf out;
@@ -174,7 +174,8 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
     if (args[0].null) {
         return KL_OK;
     }
-    KL_TRY(kl_eval_charge(ev, (uint64_t)args[0].len * (e->n_args - 2), err)); /* the copies of the separator */
+    /* charge for the copies of the separator */
+    KL_TRY(kl_eval_charge(ev, (uint64_t)args[0].len * (e->n_args - 2), err));
     struct kl_buf out;
     kl_buf_init(&out, 0);
     bool first = true;

@@ -1,11 +1,10 @@
-/* The clock and the calendar: now(), extract() and date_part(), date_trunc(), to_timestamp(),
- * make_date(). The time zone is UTC. now() and its relatives return the start time of the
- * transaction. */
+/* Date and time functions: now(), extract(), date_part(), date_trunc(), to_timestamp() and make_date(). The time zone
+ * is UTC. now() and related functions such as current_date return the start time of the transaction. */
 #include "sql/func/family.h"
 
 #include <math.h>
 
-/* ---- the clock ---- */
+/* ---- current date and time ---- */
 
 enum kl_rc kl_func__now(KL_FUNC_ARGS) {
     *ret = kl_val_int(e->type.id, ev->now_us);
@@ -135,7 +134,8 @@ static const struct {
     {"timezone_minute", U_TIMEZONE_M},
 };
 
-/* Asked for each row: most names are told apart by their first letter. */
+/* Returns the unit with this name, or U_NONE. The lookup runs for every row, so it compares the first letters before
+ * the whole names. */
 static enum unit unit_of(struct kl_slice name) {
     const char first = name.len > 0 ? (char)(name.ptr[0] | ('a' - 'A')) : 0;
     for (size_t i = 0; i < KL_LEN(unit_names); i++) {
@@ -154,9 +154,9 @@ static enum kl_rc bad_unit(struct kl_slice name, enum unit unit, uint8_t type, s
 /* ---- extract ---- */
 
 struct moment {
-    int32_t day; /* since 1970-01-01 */
+    int32_t day; /* days since 1970-01-01 */
     int year, month, mday;
-    int64_t us; /* of the day */
+    int64_t us; /* microseconds since midnight */
 };
 
 static struct moment moment_of(const struct kl_val *v) {
@@ -172,9 +172,10 @@ static struct moment moment_of(const struct kl_val *v) {
     return m;
 }
 
-static int weekday(int32_t day) { return (int)(((int64_t)day % 7 + 11) % 7); } /* 0 Sunday; 1970-01-01 was a Thursday */
+/* Returns the day of the week, where 0 is Sunday. Day 0, 1970-01-01, was a Thursday. */
+static int weekday(int32_t day) { return (int)(((int64_t)day % 7 + 11) % 7); }
 
-/* The ISO year and week: the week belongs to the year of its Thursday. */
+/* Computes the ISO year and week number of a day. A week belongs to the year that contains its Thursday. */
 static void iso_week(int32_t day, int *ret_year, int *ret_week) {
     int from_monday = (weekday(day) + 6) % 7, month, mday;
     int32_t thursday = day - from_monday + 3;
@@ -192,7 +193,7 @@ static bool set_scaled(struct kl_val *ret, __int128 v, uint8_t scale) {
     return true;
 }
 
-/* The parts below a day, which times, timestamps and intervals share. */
+/* Extracts a unit smaller than a day from a time, timestamp or interval. Returns false for any other unit. */
 static bool time_part(enum unit unit, int64_t us, struct kl_val *ret) {
     switch (unit) {
     case U_US:
@@ -210,6 +211,7 @@ static bool time_part(enum unit unit, int64_t us, struct kl_val *ret) {
     }
 }
 
+/* Extracts a calendar unit, such as the month or the day of the week, from a date. Returns false for any other unit. */
 static bool date_part_of(enum unit unit, const struct moment *m, struct kl_val *ret) {
     int year = 0, week = 0;
     if (unit == U_WEEK || unit == U_ISOYEAR) {
@@ -245,6 +247,7 @@ static bool date_part_of(enum unit unit, const struct moment *m, struct kl_val *
     }
 }
 
+/* Extracts a unit from an interval. Returns false if the unit does not apply to intervals. */
 static bool interval_part(enum unit unit, struct kl_interval iv, struct kl_val *ret) {
     int years = iv.months / 12, months = iv.months % 12;
     switch (unit) {
@@ -262,7 +265,7 @@ static bool interval_part(enum unit unit, struct kl_interval iv, struct kl_val *
         return set_int(ret, years / 100);
     case U_MILLENNIUM:
         return set_int(ret, years / 1000);
-    case U_EPOCH: { /* a year is 365.25 days, a month 30 */
+    case U_EPOCH: { /* a year counts as 365.25 days and a month as 30 days */
         __int128 quarter_days = (__int128)years * 1461 + ((__int128)months * 30 + iv.days) * 4;
         return set_scaled(ret, quarter_days * (KL_US_PER_DAY / 4) + iv.us, 6);
     }
@@ -300,7 +303,8 @@ static enum kl_rc extract(struct kl_slice name, const struct kl_val *v, struct k
 
 enum kl_rc kl_func__extract(KL_FUNC_ARGS) { return extract(kl_val_slice(&args[0]), &args[1], ret, err); }
 
-/* In doubles and in PostgreSQL's order, so that the last digit agrees. */
+/* Returns the length of an interval in seconds. The terms are added as doubles in PostgreSQL's order, so that the
+ * result matches to the last digit. */
 static double interval_epoch(struct kl_interval iv) {
     double seconds = (double)iv.us / 1e6;
     int32_t years = iv.months / 12;
@@ -311,7 +315,7 @@ static double interval_epoch(struct kl_interval iv) {
 
 enum kl_rc kl_func__date_part(KL_FUNC_ARGS) {
     struct kl_val v = args[1], exact;
-    if (v.type == KL_T_DATE) { /* date_part takes a date as its midnight, extract does not */
+    if (v.type == KL_T_DATE) { /* date_part() treats a date as a timestamp at midnight, unlike extract() */
         v = kl_val_int(KL_T_TIMESTAMP, v.i * KL_US_PER_DAY);
     }
     if (v.type == KL_T_INTERVAL && unit_of(kl_val_slice(&args[0])) == U_EPOCH) {
@@ -325,7 +329,7 @@ enum kl_rc kl_func__date_part(KL_FUNC_ARGS) {
 
 /* ---- date_trunc ---- */
 
-/* 0: longer than a day. */
+/* The length of each unit in microseconds, or 0 for units other than a day and its subdivisions. */
 static const int64_t unit_us[U_TIMEZONE_M + 1] = {[U_US] = 1,
     [U_MS] = 1000,
     [U_SECOND] = KL_US_PER_SEC,
@@ -337,12 +341,14 @@ static int years_of(enum unit unit) {
     return unit == U_YEAR ? 1 : unit == U_DECADE ? 10 : unit == U_CENTURY ? 100 : unit == U_MILLENNIUM ? 1000 : 0;
 }
 
-/* First year of its decade, century ..: decades start with 0, centuries with 1. */
+/* Returns the first year of the decade, century or millennium that contains `year`. Decades start with a year that ends
+ * in 0, and the others with a year that ends in 1. */
 static int first_year(enum unit unit, int year) {
     int n = years_of(unit);
     return unit == U_CENTURY || unit == U_MILLENNIUM ? (year - 1) / n * n + 1 : year / n * n;
 }
 
+/* Truncates a timestamp to the start of the named unit. Weeks start on Monday. */
 static enum kl_rc trunc_point(struct kl_slice name, int64_t us, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     enum unit unit = unit_of(name);
     struct kl_val v = kl_val_int(KL_T_TIMESTAMP, us);
@@ -358,7 +364,7 @@ static enum kl_rc trunc_point(struct kl_slice name, int64_t us, uint8_t type, st
         day = kl_date_from_ymd(m.year, unit == U_MONTH ? m.month : (m.month - 1) / 3 * 3 + 1, 1);
     } else if (years_of(unit)) {
         int year = first_year(unit, m.year);
-        if (year < 1) { /* the decade of the years 1 to 9 begins before our calendar */
+        if (year < 1) { /* the first decade would start in year 0, which is out of range */
             return kl_expr__out_of_range(type, err);
         }
         day = kl_date_from_ymd(year, 1, 1);
@@ -392,7 +398,7 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
     return trunc_point(kl_val_slice(&args[0]), us, e->type.id, ret, err);
 }
 
-/* ---- making ---- */
+/* ---- constructors ---- */
 
 static int64_t last_us(void) { return ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1; }
 
@@ -416,7 +422,7 @@ enum kl_rc kl_func__make_date(KL_FUNC_ARGS) {
     if (ok) {
         kl_date_to_ymd(day, &year, &month, &mday);
     }
-    if (!ok || month != m || mday != d) { /* a day past the month's end runs into the next month */
+    if (!ok || month != m || mday != d) { /* a day past the end of the month rolls over into the next month */
         return kl_fail(err, KL_E_EXEC, "date field value out of range: %lld-%02lld-%02lld", (long long)y, (long long)m,
             (long long)d);
     }

@@ -1,5 +1,5 @@
-/* Distances between vectors: an EMBEDDING, or text of the form [0.1, 0.2]. A literal is read once when building, a
- * parameter once a statement. */
+/* Distance functions for vectors. An argument is an EMBEDDING or a string such as [0.1, 0.2]. A literal is parsed once
+ * at bind time, and a parameter once per statement. */
 #include "sql/func/family.h"
 
 #include <math.h>
@@ -24,10 +24,12 @@ static enum kl_rc fail_dims(const char *name, uint32_t a, uint32_t b, struct kl_
 }
 
 struct vector {
-    const char *data; /* floats, perhaps not aligned */
+    const char *data; /* array of floats, which may be unaligned */
     uint32_t dim;
 };
 
+/* Parses "[x, y, ...]" into `out`. Returns false on a syntax error, a value that is not a finite float, or more than
+ * MAX_DIM values. */
 static bool parse_numbers(struct kl_slice s, float *out, uint32_t *ret_dim) {
     s = kl_slice_trim(s);
     if (s.len < 2 || s.ptr[0] != '[' || s.ptr[s.len - 1] != ']') {
@@ -47,7 +49,7 @@ static bool parse_numbers(struct kl_slice s, float *out, uint32_t *ret_dim) {
             break;
         }
         s = kl_slice_from(s, len + 1);
-        if (s.len == 0) { /* a comma that nothing follows */
+        if (s.len == 0) { /* trailing comma */
             return false;
         }
     }
@@ -55,6 +57,7 @@ static bool parse_numbers(struct kl_slice s, float *out, uint32_t *ret_dim) {
     return true;
 }
 
+/* Parses a non-empty vector from a string into the arena. `name` is the SQL function to report in errors. */
 static enum kl_rc parse_vector(
     const char *name, struct kl_slice s, struct kl_arena *arena, struct vector *ret, struct kl_err *err) {
     size_t most = 1;
@@ -110,7 +113,8 @@ enum kl_rc kl_func__prepare_vectors(
     for (int i = 0; i < 2; i++) {
         const struct kl_expr *other = pair[!i];
         if (pair[i]->kind == KL_EXPR_KIND_PARAM && pair[i]->type.id == KL_T_JSON && other->type.id == KL_T_EMBEDDING) {
-            /* An array that a client has sent: read once, as its text is. */
+            /* The client sent the vector as a JSON array. Treat the parameter as an untyped string, so that it is
+             * parsed only once. */
             KL_TRY(kl_expr_param(b, pair[i]->index, KL_TYPE(NULL), &pair[i], err));
         }
         if (!kl_expr__is_unknown(pair[i])) {

@@ -1,4 +1,4 @@
-/* `value = ANY($1)`: see in_array.h. */
+/* Implements `value = ANY($1)`. See in_array.h. */
 #include "sql/func/in_array.h"
 #include "sql/func/func.h"
 #include "types/pg_type.h"
@@ -7,7 +7,7 @@ static const struct kl_func in_array = {.name = "in_array", .flags = KL_FUNC_CAL
 
 bool kl_expr_is_in_array(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_CALL && e->func == &in_array; }
 
-/* A decimal would be rounded to the value's scale. */
+/* Decimals are excluded because the elements would be rounded to the scale of the value. */
 bool kl_in_array_fits(struct kl_type value, struct kl_type element) {
     if (kl_pg_is_array(value) || kl_pg_is_reg(value) || kl_pg_is_reg(element) || value.id == KL_T_NULL) {
         return false;
@@ -17,7 +17,8 @@ bool kl_in_array_fits(struct kl_type value, struct kl_type element) {
                                               kl_type_ops(value.id)->is_key && value.precision == element.precision;
 }
 
-/* Into ev->arena. An array that is NULL has one element, a NULL. */
+/* Evaluates and parses the array into a sorted set in ev->arena. A NULL array is treated as an array with one NULL
+ * element. */
 static enum kl_rc read_elements(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_expr_set *ret, struct kl_err *err) {
     struct kl_type type = kl_type_is_integer(e->args[0]->type.id) ? KL_TYPE(BIGINT) : e->args[0]->type;
@@ -40,6 +41,7 @@ static enum kl_rc read_elements(
     return KL_OK;
 }
 
+/* Returns a deep copy of the set in a single heap allocation, which the caller owns. */
 static struct kl_expr_set *copy_to_heap(const struct kl_expr_set *from) {
     size_t bytes = sizeof(*from) + from->n * sizeof(*from->vals);
     for (size_t i = 0; i < from->n; i++) {

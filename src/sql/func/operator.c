@@ -1,5 +1,5 @@
-/* Operators by spelling. Some are nodes of their own (expr/), the others are functions under a name that no caller can
- * write. */
+/* Resolves operators by their spelling. Some operators have their own node types in expr/. The others become calls of
+ * functions, usually under a name that cannot be written as a function call in SQL. */
 #include "sql/func/func.h"
 #include "types/pg_type.h"
 
@@ -9,7 +9,8 @@ static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, str
     return kl_expr_call(b, kl_slice_str(func), args, 2, position, ret, err);
 }
 
-/* Operators that are functions, most of the same name. */
+/* Returns the name of the function that implements an operator, or NULL if the operator is unknown or is handled by its
+ * opcode. Most such functions have the same name as the operator. */
 static const char *function_of(struct kl_slice text, bool binary) {
     static const struct {
         const char *text, *function;
@@ -53,7 +54,8 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
         op = op == KL_OP_SUB ? KL_OP_NEG : op == KL_OP_ADD ? KL_OP_PLUS : KL_OP_NONE;
     }
     if (op == KL_OP_SUB && left->type.id == KL_T_JSON) {
-        bool is_array = kl_pg_is_array(right->type) || right->type.id == KL_T_JSON; /* HTTP sends arrays as JSON */
+        /* HTTP clients send arrays as JSON */
+        bool is_array = kl_pg_is_array(right->type) || right->type.id == KL_T_JSON;
         return call_operator(b, is_array ? ":json_delete_keys" : "-", left, right, position, ret, err);
     }
     switch (op) {
@@ -80,7 +82,7 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_LE:
     case KL_OP_GT:
     case KL_OP_GE:
-        if (is_json_pair(left, right)) { /* by their values, not their texts */
+        if (is_json_pair(left, right)) { /* compare JSON by value rather than by its text */
             KL_TRY(call_operator(b, ":json_compare", left, right, position, &left, err));
             KL_TRY(kl_expr_const(b, kl_val_i64(0), &right, err));
         }
