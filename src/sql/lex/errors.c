@@ -1,4 +1,4 @@
-/* Errors that every folder of sql/ gives. */
+/* Errors that are used throughout sql/. */
 #include "sql/lex/lex.h"
 
 enum kl_rc kl_sql__no_room(struct kl_err *err) {

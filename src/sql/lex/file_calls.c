@@ -1,16 +1,17 @@
-/* FILE("name") and FILE('name'): places of a statement where a file of its request belongs. */
+/* Finds FILE("name") and FILE('name') calls, which mark where a statement uses a file that was uploaded with its
+ * request. */
 #include "sql/lex/lex.h"
 
 static bool is_word(const struct kl_tok *t, const char *word) {
     return t->kind == KL_TOK_WORD && kl_slice_ieq_str(t->text, word);
 }
 
-/* After these a table follows, which may be called "file". */
+/* Returns true if a table name follows this token. A table may be named "file", so FILE( is not a call there. */
 static bool precedes_table(const struct kl_tok *t) {
     return is_word(t, "into") || is_word(t, "table") || is_word(t, "update") || kl_sql__tok_is(t, '.');
 }
 
-/* t: the last four tokens. The name in quotes. */
+/* Returns true if t[1] to t[4] form FILE("name"). t[0] is the token that precedes them. */
 static bool is_call(const struct kl_tok t[5]) {
     return !precedes_table(&t[0]) && is_word(&t[1], "file") && kl_sql__tok_is(&t[2], '(') &&
            (t[3].kind == KL_TOK_STRING || t[3].kind == KL_TOK_IDENT) && kl_sql__tok_is(&t[4], ')');

@@ -1,7 +1,8 @@
-/* What literal and name tokens stand for. See lex.h. */
+/* Decodes the values of literal and name tokens. See lex.h. */
 #include "sql/lex/lex.h"
 
-/* \uXXXX and \UXXXXXXXX: `digits` of them at p. */
+/* Parses the `digits` hexadecimal digits of a \uXXXX or \UXXXXXXXX escape at p. Returns false if any is missing or
+ * invalid. */
 static bool code_point(const char *p, const char *end, int digits, uint32_t *ret) {
     uint32_t v = 0;
     if (end - p < digits) {
@@ -18,8 +19,8 @@ static bool code_point(const char *p, const char *end, int digits, uint32_t *ret
     return true;
 }
 
-/* One escape; *p stands behind the backslash and is moved past what belongs to it. Never writes
- * more than it reads. */
+/* Decodes one escape sequence into *out and advances both pointers. *p must point just after the backslash. Never
+ * writes more bytes than it reads. Returns false if the sequence is invalid. */
 static bool escape(const char **p, const char *end, char **out) {
     static const char names[] = "bfnrtv", chars[] = "\b\f\n\r\t\v";
     char c = *(*p)++;
@@ -110,8 +111,8 @@ enum kl_rc kl_sql__number(struct kl_slice text, bool negative, struct kl_val *re
     __int128 dec;
     uint8_t scale, precision;
     enum kl_rc rc = kl_dec_parse(text, &dec, &scale, &precision);
-    /* With an exponent it may have left the range of DECIMAL at either end: then it is a floating point number. Digits
-     * written out are meant exactly. */
+    /* A number with an exponent may be too large or too small for DECIMAL, and then becomes a floating-point number. A
+     * number without an exponent must be represented exactly. */
     double d;
     bool exponent = memchr(text.ptr, 'e', text.len) || memchr(text.ptr, 'E', text.len);
     if (exponent && kl_parse_double(text, &d) && (rc != KL_OK || kl_dec_to_double(dec, scale) != d)) {
@@ -144,6 +145,8 @@ enum kl_rc kl_sql__bytes(struct kl_slice hex, struct kl_arena *arena, struct kl_
     return KL_OK;
 }
 
+/* Copies a name token into the arena as a NUL-terminated string, collapsing doubled quotes and folding to lowercase if
+ * `fold` is true. Returns KL_SLICE_NONE if the arena is full. */
 static struct kl_slice name_of(const struct kl_tok *t, bool fold, struct kl_arena *arena) {
     struct kl_slice body = t->kind == KL_TOK_IDENT ? kl_sql__tok_body(t) : t->text;
     char *out = kl_arena_alloc(arena, body.len + 1);
@@ -154,7 +157,7 @@ static struct kl_slice name_of(const struct kl_tok *t, bool fold, struct kl_aren
     for (size_t i = 0; i < body.len; i++) {
         char c = body.ptr[i];
         if (t->kind == KL_TOK_IDENT && c == t->text.ptr[0]) {
-            i++; /* doubled */
+            i++; /* skip the second character of a doubled quote */
         }
         out[n++] = fold && c >= 'A' && c <= 'Z' ? (char)(c + 32) : c;
     }

@@ -1,11 +1,11 @@
-/* Parameters: whether their number fits the text, and hints for two common mistakes: ? for $1, and a list as one value.
- */
+/* Checks the number of parameters against the SQL text, and adds hints for two common mistakes: writing ? instead of
+ * $1, and passing a list as the single parameter of IN. */
 #include "sql/lex/lex.h"
 
-/* ---- more values than the text has places for ---- */
+/* ---- More values than placeholders ---- */
 
-/* The number behind a '$', 0 when there is none. Places in texts and comments count too: this finds mistakes, it is no
- * parser. */
+/* Returns the number after the '$' at offset `at`, or 0 if there is none. Strings and comments are not excluded, which
+ * is precise enough for detecting mistakes. */
 static size_t number_at(struct kl_slice sql, size_t at) {
     size_t n = 0;
     for (size_t i = at + 1; i < sql.len && sql.ptr[i] >= '0' && sql.ptr[i] <= '9' && n <= UINT16_MAX; i++) {
@@ -18,7 +18,7 @@ enum kl_rc kl_sql_check_params(struct kl_slice sql, size_t n, struct kl_err *err
     size_t highest = 0;
     const char *found;
     for (size_t len = sql.len; n > highest && len > 0 && (found = memrchr(sql.ptr, '$', len)) != NULL;) {
-        len = (size_t)(found - sql.ptr); /* from the end on, since the last is mostly the highest */
+        len = (size_t)(found - sql.ptr); /* search backward, because the last placeholder is usually the highest */
         highest = KL_MAX(highest, number_at(sql, len));
     }
     if (n <= highest) {
@@ -53,16 +53,16 @@ static bool is_array(struct kl_slice number, struct kl_params params) {
     return v->type == KL_T_JSON && !v->null && kl_slice_starts_with(kl_slice_trim(kl_val_slice(v)), KL_S("["));
 }
 
-/* `?` as an operator has a value behind it. */
+/* Returns true if `op` ends in a ? that looks like a placeholder. The JSON operator ? would be followed by a string or
+ * a parameter. */
 static bool is_question_mark(const struct kl_tok *op, const struct kl_tok *next) {
     bool ends = op->kind == KL_TOK_OP && op->text.ptr[op->text.len - 1] == '?';
     return ends && next->kind != KL_TOK_STRING && next->kind != KL_TOK_PARAM;
 }
 
-/* err is that of a statement that failed. Two mistakes are common: ? for a place, and a list as one value. */
 void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct kl_err *err) {
     struct kl_lexer scan;
-    struct kl_tok t[4] = {0}; /* the last four */
+    struct kl_tok t[4] = {0}; /* the last four tokens, oldest first */
     bool syntax = err != NULL && err->is_syntax;
     bool operator= err != NULL && strncmp(err->msg, "operator does not exist", 23) == 0;
     if (!syntax && !operator) {

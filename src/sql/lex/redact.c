@@ -1,11 +1,13 @@
-/* A statement without its values, for logs. Token by token, by the same reader that everything else uses, so a literal
- * cannot hide behind a quote that was read in another way. What the reader does not understand ends the text.
+/* Removes the values from a statement so that it can be logged. Redaction uses the same lexer as the rest of the
+ * server, so a literal cannot slip through because its quotes were interpreted differently. The output ends at the
+ * first text that the lexer cannot read.
  *
- * One apostrophe too many, as in 'it's', makes the reader take texts for code and code for texts. Such a statement ends
- * before its first quote. */
+ * A stray apostrophe, as in 'it's', makes the lexer treat strings as code and code as strings. Such a statement is
+ * truncated before its first quote. */
 #include "sql/lex/lex.h"
 
-#define READ_BYTES ((size_t)64 << 10) /* a longer statement ends before its first quote, too */
+/* maximum number of bytes examined; a longer statement is truncated before its first quote */
+#define READ_BYTES ((size_t)64 << 10)
 
 static bool is_value(const struct kl_tok *t) {
     return t->kind == KL_TOK_STRING || t->kind == KL_TOK_BYTES || t->kind == KL_TOK_OTHER || t->kind == KL_TOK_INT ||
@@ -26,25 +28,29 @@ static bool is_one_of(const struct kl_tok *t, const char *const *words, size_t n
     return n > 0;
 }
 
-/* Whether the text had white space or a comment between two tokens. */
+/* Returns true if white space or a comment separates two consecutive tokens. */
 static bool apart(const struct kl_tok *a, const struct kl_tok *b) { return a->text.ptr + a->text.len != b->text.ptr; }
 
-/* Whether a secret goes on with t, which follows its token `before`, or the word that names it. */
+/* Returns true if t is part of a secret value. `before` is the previous token, which is either part of the secret or
+ * the keyword that introduces it. */
 static bool goes_on(const struct kl_tok *before, const struct kl_tok *t) {
     if (names_secret(before)) {
-        return t->punct == '\0' || t->punct == '(' || t->punct == '['; /* else it is a column's name */
+        /* before any other punctuation, the keyword was a column name */
+        return t->punct == '\0' || t->punct == '(' || t->punct == '[';
     }
     return before->kind == KL_TOK_OP || !apart(before, t);
 }
 
-/* Whether values stand behind `word`, rather than names: for the text up to the next word that says so. */
+/* Returns true if values rather than names follow `word`. Only certain keywords change this state; any other token
+ * keeps the current state, `in_values`. */
 static bool begins_values(const struct kl_tok *word, bool now) {
     static const char *const yes[] = {"values", "in", "like", "ilike"};
     static const char *const no[] = {"and", "from", "group", "on", "or", "order", "returning", "select", "where"};
     return is_one_of(word, yes, KL_LEN(yes)) || (now && !is_one_of(word, no, KL_LEN(no)));
 }
 
-/* A text in the quotes of a name, as MySQL has them: where values stand, or compared, and not as "table"."column". */
+/* Returns true if a double-quoted identifier is probably a MySQL-style string. That is the case if it appears among
+ * values or after an operator, and is not part of "table"."column". */
 static bool is_misquoted(const struct kl_lexer *s, const struct kl_tok *before, const struct kl_tok *t, bool values) {
     bool compared = before->kind == KL_TOK_OP && !kl_slice_eq(before->text, KL_S("::"));
     return t->kind == KL_TOK_IDENT && t->text.ptr[0] == '"' && (values || compared) && before->punct != '.' &&
@@ -55,13 +61,15 @@ static bool is_quoted(const struct kl_tok *t) {
     return t->kind == KL_TOK_STRING || t->kind == KL_TOK_BYTES || t->kind == KL_TOK_OTHER || t->kind == KL_TOK_IDENT;
 }
 
-/* ‘ to „, which word processors make of quotes: for the reader they are letters. */
+/* Returns true if the word starts with a typographic quote (U+2018 to U+201E). Word processors substitute these for
+ * ASCII quotes, and the lexer treats them as letters. */
 static bool begins_with_curly_quote(struct kl_slice word) {
     return word.len > 2 && memcmp(word.ptr, "\xe2\x80", 2) == 0 && (uint8_t)word.ptr[2] >= 0x98 &&
            (uint8_t)word.ptr[2] <= 0x9e;
 }
 
-/* Every quote is closed, and no text touches a word behind it: 'it's'. */
+/* Returns true if every quote is closed and no quoted token is directly followed by a word or literal, as in 'it's'.
+ * Returns false for a statement longer than READ_BYTES. */
 static bool has_sound_quotes(struct kl_slice stmt) {
     struct kl_lexer s;
     struct kl_tok t, before = {0};
@@ -85,7 +93,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     size_t start = out->len;
     bool sound = has_sound_quotes(stmt);
     stmt.len = KL_MIN(stmt.len, READ_BYTES);
-    bool secret = false; /* the token is one whatever it looks like: PASSWORD x, PASSWORD = x */
+    bool secret = false; /* true within a secret, which is redacted whatever its token kind: PASSWORD x, PASSWORD = x */
     bool values = false;
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
@@ -110,7 +118,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     }
 }
 
-/* What cannot be read may hold anything: a quote too many turns texts inside out. */
+/* Text that cannot be tokenized is assumed to contain a secret, because a stray quote swaps strings and code. */
 bool kl_sql_has_secret(struct kl_slice stmt) {
     struct kl_lexer s;
     struct kl_tok t;
@@ -123,7 +131,8 @@ bool kl_sql_has_secret(struct kl_slice stmt) {
 
 /* ---- error messages ---- */
 
-/* Words before names that messages quote: column "id", Namespace 'chat', require 'dba'. */
+/* Returns true if this word introduces an object name in error messages, as in column "id", Namespace 'chat' or require
+ * 'dba'. */
 static bool is_named_kind(struct kl_slice word) {
     static const char *const kinds[] = {"column", "constraint", "function", "group", "index", "namespace", "relation",
         "require", "role", "schedule", "schema", "storage", "table", "topic", "type", "view"};
@@ -149,9 +158,10 @@ static bool has(struct kl_slice text, struct kl_slice part) {
 
 void kl_sql_redact_message(
     struct kl_slice message, struct kl_slice stmt, struct kl_slice redacted_stmt, struct kl_buf *out) {
-    size_t from = 0; /* of what was not written yet */
+    size_t from = 0; /* offset of the first byte of the message that has not been written yet */
     for (size_t i = 0; i < message.len; i++) {
-        bool is_key = i > 0 && message.ptr[i - 1] == '=' && message.ptr[i] == '('; /* Key (id)=(7) already exists */
+        /* matches the value in "Key (id)=(7) already exists" */
+        bool is_key = i > 0 && message.ptr[i - 1] == '=' && message.ptr[i] == '(';
         char quote = is_key ? ')' : message.ptr[i];
         bool is_inside = i > 0 && message.ptr[i - 1] != ' ' && message.ptr[i - 1] != '(';
         if (!is_key && ((quote != '\'' && quote != '"') || is_inside)) {
@@ -160,7 +170,8 @@ void kl_sql_redact_message(
         const char *text = message.ptr + i + 1, *last = memrchr(text, quote, message.len - i - 1);
         const char *end = memchr(text, quote, message.len - i - 1);
         struct kl_slice name = end != NULL ? kl_slice(text, (size_t)(end - text)) : KL_SLICE_NONE;
-        struct kl_slice quoted = kl_slice(text - 1, name.len + 2); /* column "a text" does not exist */
+        /* the name with its quotes, to detect a misquoted string as in: column "some text" does not exist */
+        struct kl_slice quoted = kl_slice(text - 1, name.len + 2);
         bool known =
             has(redacted_stmt, name) || (is_named_kind(last_word(kl_slice(message.ptr, i))) &&
                                             !begins_with_curly_quote(name) && !(quote == '"' && has(stmt, quoted)));
@@ -168,7 +179,7 @@ void kl_sql_redact_message(
             i = (size_t)(end - message.ptr);
             continue;
         }
-        /* The value may have quotes itself: it ends at the last one. */
+        /* The value may itself contain quotes, so redact everything up to the last one. */
         kl_buf_append(out, message.ptr + from, i + 1 - from);
         kl_buf_puts(out, "...");
         from = last != NULL ? (size_t)(last - message.ptr) : message.len;

@@ -1,14 +1,14 @@
-/* The guard in front of PostgreSQL's parser. See kl_sql__check_depth in lex.h.
+/* Checks a statement before it is passed to PostgreSQL's parser. See kl_sql__check_depth in lex.h.
  *
- * The parser itself keeps its stack on the heap, but its tree is then packed, unpacked and freed
- * recursively, at one to three kilobytes of stack a level. So the depth of the tree is bounded from
- * the tokens alone, before it exists: open brackets and CASEs, plus in each of them the operators
- * since the last place where an operand starts afresh. The estimate is never below the real depth
- * (up to a small factor for the nodes of one construct); chains of AND and OR are flat in the tree
- * and cost nothing. */
+ * The parser itself keeps its stack on the heap, but its tree is then packed, unpacked and freed recursively, using one
+ * to three kilobytes of stack for each level. The depth of the tree is therefore bounded from the tokens, before the
+ * tree is built. The estimate counts open brackets and CASE expressions and, within each of them, the operators since
+ * the last point where an independent operand started. It is never below the real depth, apart from a small factor for
+ * the nodes of a single construct. Chains of AND and OR are flat in the tree and add no depth. */
 #include "sql/lex/lex.h"
 
-#define MAX_REREAD_BYTES 1000000 /* in addition to the length of the text */
+/* number of bytes that PostgreSQL's scanner may reread, in addition to the length of the text */
+#define MAX_REREAD_BYTES 1000000
 
 static bool one_of(struct kl_slice w, const char *const *list, size_t n) {
     for (size_t i = 0; i < n; i++) {
@@ -19,20 +19,22 @@ static bool one_of(struct kl_slice w, const char *const *list, size_t n) {
     return false;
 }
 
-/* Reserved words after which an operand starts afresh beside what came before, not below it. */
+/* Reserved words that start a new operand as a sibling of the preceding one, so that the depth does not grow. */
 static const char *const resets[] = {"and", "or", "when", "then", "else", "from", "where", "limit", "offset", "having"};
-/* Words that put what came before, or what comes after, below themselves. */
+/* Words that become the parent node of the preceding or the following operand, and so add a level. */
 static const char *const chains[] = {"not", "is", "like", "ilike", "similar", "between", "in", "collate", "at",
     "isnull", "notnull", "operator", "overlaps", "select", "escape"};
-/* Each has all that stands before it on its left, and an operand that starts afresh on its right. */
+/* Set operations and joins. Each has all preceding input as its left child, and starts a new operand on its right. */
 static const char *const joins[] = {"union", "intersect", "except", "join"};
 
 struct guard {
     struct guard_level {
-        uint16_t chain, betweens; /* operators since the last fresh operand; BETWEENs that wait for their AND */
+        /* number of operators since the last independent operand, and number of BETWEENs whose AND is still to come */
+        uint16_t chain, betweens;
         bool is_case;
-    } levels[KL_SQL_MAX_DEPTH + 1]; /* one per open bracket or CASE */
-    size_t level, sum, joined;      /* joined: set operations and joins, which lean on each other across everything */
+    } levels[KL_SQL_MAX_DEPTH + 1]; /* one entry for each open bracket or CASE expression */
+    /* current index in `levels`, sum of all chains, and number of set operations and joins, which is never reset */
+    size_t level, sum, joined;
     bool after_dot, after_distinct;
 };
 
@@ -61,10 +63,11 @@ static void guard_close(struct guard *g) {
     }
 }
 
+/* Updates the depth estimate for a keyword or an unquoted name. */
 static void guard_word(struct guard *g, struct kl_slice w) {
     struct guard_level *at = &g->levels[g->level];
     if (g->after_dot) {
-        return; /* part of a name, whatever it spells */
+        return; /* a word after a dot is part of a name, even if it spells a keyword */
     }
     if (kl_slice_ieq_str(w, "case")) {
         guard_open(g, true);
@@ -80,7 +83,9 @@ static void guard_word(struct guard *g, struct kl_slice w) {
         guard_chain(g);
     } else if (one_of(w, resets, KL_LEN(resets))) {
         if (at->betweens > 0 && kl_slice_ieq_str(w, "and")) {
-            at->betweens--; /* x BETWEEN y AND z: z may hold all that follows */
+            /* this AND belongs to BETWEEN, so it does not reset the chain: its right operand may contain all that
+             * follows */
+            at->betweens--;
         } else if (!(g->after_distinct && kl_slice_ieq_str(w, "from"))) {
             guard_reset(g);
         }
@@ -102,10 +107,10 @@ static enum kl_rc check_token(const struct kl_lexer *s, const struct kl_tok *t, 
     return kl_err_mark_syntax(err);
 }
 
-/* At each operator and each start of a comment, PostgreSQL's scanner reads all adjacent operator characters, and then
- * returns those that it does not need. */
+/* Counts the bytes that PostgreSQL's scanner reads repeatedly. At each operator and each start of a comment, the
+ * scanner reads all adjacent operator characters and then pushes back those that it does not need. */
 struct rereading {
-    const char *run_end; /* of the operator characters that were read last */
+    const char *run_end; /* end of the most recently read run of operator characters */
     uint64_t bytes;
 };
 
@@ -118,7 +123,7 @@ static void reread_from(struct rereading *r, const char *p, const char *end) {
     r->bytes += (uint64_t)(r->run_end - p);
 }
 
-/* Counts a token, and the comments between `from` and the token. */
+/* Adds the bytes that are reread for the token t and for the comments between `from` and t. */
 static void count_rereading(struct rereading *r, const struct kl_lexer *s, const char *from, const struct kl_tok *t) {
     for (const char *p = from; t->text.ptr - p >= 2; p++) {
         if (p[0] == '/' && p[1] == '*') {

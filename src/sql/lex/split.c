@@ -1,8 +1,8 @@
-/* A request's text into statements. See kl_sql_split in sql.h.
+/* Splits the text of a request into statements. See kl_sql_split in lex.h.
  *
- * A statement runs from its first token to its last: comments and white space around it are left
- * out, those inside stay. A `;` inside the parentheses of EXECUTE AS USER does not split, so that
- * its own error can say what is wrong. */
+ * A statement extends from its first token to its last. Comments and white space around it are dropped, and those
+ * inside it are kept. A semicolon inside the parentheses of EXECUTE AS USER does not end the statement, so that the
+ * parser for that statement can report a specific error. */
 #include "sql/lex/lex.h"
 
 #define MAX_BYTES 1048576
@@ -15,6 +15,8 @@ struct splitter {
     size_t n, cap;
 };
 
+/* Appends the statement between `from` and `to` to the list. Fails if the request has too many statements or the arena
+ * is full. */
 static enum kl_rc push(struct splitter *s, const char *from, const char *to, struct kl_err *err) {
     if (s->n == KL_SQL_MAX_STATEMENTS) {
         return kl_fail(err, KL_E_BATCH_PARSE, "Too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
@@ -44,6 +46,7 @@ static enum kl_rc unterminated(struct splitter *s, const struct kl_tok *t, struc
     return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated quoted string in SQL batch");
 }
 
+/* Reads all tokens and appends each nonempty statement to the list. Fails at an unterminated quote or comment. */
 static enum kl_rc split(struct splitter *s, struct kl_err *err) {
     struct kl_tok t;
     const char *first = NULL, *last = NULL;

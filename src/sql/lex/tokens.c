@@ -1,10 +1,10 @@
-/* The token reader. See lex.h.
+/* The SQL lexer. See lex.h.
  *
- * One pass, one character class table, no memory. Rules follow PostgreSQL's scan.l: strings double
- * their quote, E'' has backslashes, dollar quotes have tags, comments of the C kind nest, an
- * operator ends where a comment starts and loses trailing + and - unless it holds one of ~ ! @ # %
- * ^ & | ?. The one addition: a backtick opens an identifier (to PostgreSQL it is an operator
- * character). A number that runs into a letter is no token, as in PostgreSQL 15 and later. */
+ * It makes one pass with a table of character classes and allocates no memory. The rules follow PostgreSQL's scan.l: a
+ * quote in a string is doubled, E'' strings have backslash escapes, dollar quotes have tags, and C-style comments nest.
+ * An operator ends where a comment starts, and excludes trailing + and - unless it contains one of ~ ! @ # % ^ & | ?. A
+ * number that is directly followed by a letter is invalid, as in PostgreSQL 15 and later. The only extension is that a
+ * backtick starts a quoted identifier, whereas PostgreSQL treats it as an operator character. */
 #include "sql/lex/lex.h"
 
 enum { C_BAD, C_SPACE, C_WORD, C_DIGIT, C_QUOTE, C_IDENT, C_DOLLAR, C_OP, C_PUNCT, C_DOT, C_COLON };
@@ -67,7 +67,7 @@ static void bad(struct kl_lexer *s, struct kl_tok *t, const char *from, const ch
     t->flags = flags;
 }
 
-/* Past white space and comments; false, at its start, when a comment is never closed. */
+/* Skips white space and comments. Returns false for an unterminated comment, leaving s->cur at its start. */
 static bool skip_blank(struct kl_lexer *s) {
     const char *p = s->cur, *end = s->end;
     for (;;) {
@@ -102,13 +102,14 @@ static bool skip_blank(struct kl_lexer *s) {
     }
 }
 
-/* from: start of the token; open: the opening quote. */
+/* Reads a quoted token of this kind. `from` is the start of the token, including any prefix, and `open` is its opening
+ * quote. */
 static void quoted(
     struct kl_lexer *s, struct kl_tok *t, enum kl_tok_kind kind, const char *from, const char *open, bool escapes) {
     char q = *open;
     uint8_t flags = escapes ? KL_TOK_ESCAPES : 0;
     for (const char *p = open + 1; p < s->end; p++) {
-        if (!escapes) { /* most of a long INSERT is text */
+        if (!escapes) { /* use memchr for speed, because most of a long INSERT consists of strings */
             p = memchr(p, q, (size_t)(s->end - p));
             if (!p) {
                 break;
@@ -159,6 +160,7 @@ static void escape_string(struct kl_lexer *s, struct kl_tok *t) {
     }
 }
 
+/* Reads a token that starts with $, which is either a parameter or a dollar-quoted string. */
 static void dollar(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from + 1;
     if (p < s->end && class_of(p) == C_DIGIT) {
@@ -189,6 +191,8 @@ static void dollar(struct kl_lexer *s, struct kl_tok *t) {
     bad(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
 }
 
+/* Reads an integer, or a number with a decimal point or an exponent. It becomes KL_TOK_BAD if a letter follows
+ * directly. */
 static void number(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from;
     enum kl_tok_kind kind = KL_TOK_INT;
@@ -220,6 +224,7 @@ static void number(struct kl_lexer *s, struct kl_tok *t) {
     make(s, t, kind, from, p);
 }
 
+/* Reads a keyword or an unquoted identifier, or a literal with one of the prefixes E, X, B, N and U&. */
 static void word(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from + 1, *end = s->end;
     if (p < end && *p == '\'') {
@@ -252,7 +257,8 @@ static void word(struct kl_lexer *s, struct kl_tok *t) {
     make(s, t, KL_TOK_WORD, from, p);
 }
 
-/* Reads an operator. Remembers the signs that it leaves out, so that a long run of them is read only once. */
+/* Reads an operator. Remembers the trailing + and - signs that it excludes, so that a long run of them is scanned only
+ * once. */
 static void operator_(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from;
     bool keeps_sign = false;

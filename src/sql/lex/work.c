@@ -7,9 +7,9 @@
 #define CHECK_STEPS 50000
 #define TOKEN_STEPS 1500 /* PostgreSQL's parser cannot be interrupted, so its cost is estimated beforehand */
 #define TOKEN_BYTES 200
-#define LARGE_BYTES ((size_t)2 << 20) /* of a tree, for which the memory of the process is checked */
+#define LARGE_BYTES ((size_t)2 << 20) /* size of a parse tree above which the process's available memory is checked */
 
-/* Sanitizers must not change which statements are accepted. */
+/* Sanitizer builds are slower, so their time limit is scaled up to accept the same statements. */
 #if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
 #define SLOWDOWN 20
 #else
@@ -62,7 +62,7 @@ enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, s
     return rc;
 }
 
-/* Returns the reason why `steps` more do not fit into the budget, or KL_OK. */
+/* Returns KL_OK if the budget allows `steps` more steps, and otherwise the reason why it does not. */
 static enum kl_rc check(struct kl_sql_budget *b, uint64_t steps) {
     KL_TRY(kl_until_over(&b->until));
     if (b->cpu_ns == 0) {

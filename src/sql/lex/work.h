@@ -11,16 +11,17 @@
 #include "base/budget.h"
 #include "base/until.h"
 
-#define KL_SQL_NODE_STEPS 200 /* for visiting one node of a tree */
+#define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree */
 
-/* Belongs to one thread. Several statements may share it. */
+/* Limits on the time and memory for parsing and binding. A budget is used by one thread, and several statements may
+ * share it. */
 struct kl_sql_budget {
     int64_t cpu_ns;           /* CPU time after which binding fails with KL_E_COSTLY; 0: no limit */
     struct kl_until until;    /* deadline and cancellation */
-    struct kl_charge *charge; /* pays for parse trees; may be NULL */
-    enum kl_rc rc;            /* out: why the budget is exhausted, which is permanent; else KL_OK */
-    /* private */
-    uint64_t steps; /* since the last check */
+    struct kl_charge *charge; /* memory account that is charged for parse trees; may be NULL */
+    enum kl_rc rc;            /* output: KL_OK, or the reason why the budget is exhausted, which is permanent */
+    /* The remaining fields are private. */
+    uint64_t steps; /* steps reported since the limits were last checked */
     int64_t cpu_end_ns;
     size_t charged;
 };
