@@ -1,4 +1,4 @@
-/* What the name of a data file says about what is in it. */
+/* Determines the format of a data file from its name, and validates CSV delimiters. */
 #include "sql/plan/plan.h"
 
 static const struct {

@@ -1,4 +1,4 @@
-/* Plans: made once, shared by many executions, counted. */
+/* Creation, reference counting and inspection of plans. */
 #include "sql/plan/guard.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/plan/step.h"
@@ -10,7 +10,7 @@
 
 struct allocation {
     struct kl_plan plan;
-    struct kl_plan *owner; /* of what a renewed plan points to, counted; NULL: the plan itself */
+    struct kl_plan *owner; /* for a renewed plan: a reference to the plan that owns the shared data; otherwise NULL */
 };
 
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {
@@ -27,7 +27,7 @@ struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx
 static struct kl_plan *owner_of(struct kl_plan *p) { return KL_CONTAINER_OF(p, struct allocation, plan)->owner; }
 
 struct kl_plan *kl_sql__plan_renew(struct kl_plan *p, uint64_t catalog_version) {
-    const size_t from = offsetof(struct kl_plan, kind); /* other threads change refs */
+    const size_t from = offsetof(struct kl_plan, kind); /* do not copy refs, which other threads modify */
     struct allocation *a = kl_xcalloc(1, sizeof(*a));
     memcpy((char *)&a->plan + from, (const char *)p + from, sizeof(*p) - from);
     a->plan.refs = 1;
@@ -37,6 +37,7 @@ struct kl_plan *kl_sql__plan_renew(struct kl_plan *p, uint64_t catalog_version) 
     return &a->plan;
 }
 
+/* Releases the plan's references to tables and nested plans, and frees its arena. */
 static void drop_content(struct kl_plan *p) {
     if (p->kind == KL_PLAN_DUCK && p->duck) {
         for (size_t i = 0; i < p->duck->n_scans; i++) {
@@ -83,7 +84,8 @@ struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
         size_t i = (*position)++;
         t = i == n ? p->table : p->kind == KL_PLAN_DUCK ? p->duck->scans[i].table : p->steps[i]->table;
     }
-    if (t == NULL && p->kind == KL_PLAN_SELECT && p->query != NULL) { /* it may read what the binder saw no need for */
+    if (t == NULL && p->kind == KL_PLAN_SELECT && p->query != NULL) {
+        /* The DuckDB fallback may read tables that the native plan does not need. */
         size_t i = *position - (n + 1);
         t = kl_plan_next_table(p->query, &i);
         *position = i + n + 1;

@@ -1,5 +1,5 @@
-/* Plans: what a statement's text becomes. A plan is made once, shared by many executions, counted and immutable; struct
- * kl_bound adds the values of one execution. */
+/* Plans, the compiled form of statements. A plan is built once and shared by many executions. It is reference-counted
+ * and immutable; struct kl_bound adds the values of one execution. */
 #ifndef KL_SQL_PLAN_PLAN_H
 #define KL_SQL_PLAN_PLAN_H
 
@@ -9,348 +9,397 @@
 
 struct kl_select;   /* sql/exec/exec.h */
 struct kl_guard;    /* sql/plan/guard.h */
-struct kl_subquery; /* likewise */
+struct kl_subquery; /* sql/plan/policy_filter.h */
 struct kl_step;     /* sql/plan/step.h */
 
+/* The kinds of plans. Each comment names the fields of struct kl_plan that the kind uses. */
 enum kl_plan_kind {
-    KL_PLAN_SELECT,    /* native: select; table and access, or steps */
-    KL_PLAN_DUCK,      /* DuckDB: duck */
-    KL_PLAN_INSERT,    /* insert, table */
-    KL_PLAN_UPDATE,    /* dml, table, access */
-    KL_PLAN_DELETE,    /* dml, table, access */
-    KL_PLAN_SUBSCRIBE, /* live, table; or query, row_key, and live NULL. Over HTTP it only describes */
-    KL_PLAN_USE,       /* name */
+    KL_PLAN_SELECT, /* native query; uses select, and either table and access, or steps */
+    KL_PLAN_DUCK,   /* query that runs in DuckDB; uses duck */
+    KL_PLAN_INSERT, /* uses insert and table */
+    KL_PLAN_UPDATE, /* uses dml, table and access */
+    KL_PLAN_DELETE, /* uses dml, table and access */
+    /* Uses live and table, or query and row_key (then live is NULL). Over HTTP, the statement only describes the
+     * subscription. */
+    KL_PLAN_SUBSCRIBE,
+    KL_PLAN_USE, /* uses name */
     KL_PLAN_CREATE_NAMESPACE,
     KL_PLAN_ALTER_NAMESPACE,
     KL_PLAN_DROP_NAMESPACE,
     KL_PLAN_CREATE_TABLE,
     KL_PLAN_DROP_TABLE,
-    KL_PLAN_ALTER_TABLE, /* alter, table; table NULL: IF EXISTS found none. if_exists, if_not_exists: of the column or
-                            constraint; text: the value that every row gets in the column, as SQL, or empty */
+    /* Uses alter and table; table is NULL if IF EXISTS found no table. if_exists and if_not_exists refer to the column
+     * or constraint. text is the SQL for the value that every row gets in the column, or empty. */
+    KL_PLAN_ALTER_TABLE,
     KL_PLAN_CREATE_USER,
     KL_PLAN_ALTER_USER,
     KL_PLAN_DROP_USER,
     KL_PLAN_RESTORE_USER,
-    KL_PLAN_DESCRIBE,   /* table: the nine columns of DESCRIBE TABLE; rows come from kl_sql_describe */
-    KL_PLAN_SHOW_STATS, /* table */
-    KL_PLAN_KILL_LIVE,  /* name */
-    KL_PLAN_BEGIN,      /* read_only */
+    KL_PLAN_DESCRIBE,   /* uses table; kl_sql_describe produces the nine-column result */
+    KL_PLAN_SHOW_STATS, /* uses table */
+    KL_PLAN_KILL_LIVE,  /* uses name */
+    KL_PLAN_BEGIN,      /* uses read_only */
     KL_PLAN_COMMIT,
     KL_PLAN_ROLLBACK,
-    KL_PLAN_SAVEPOINT,       /* name, as in the next two */
-    KL_PLAN_ROLLBACK_TO,     /* a savepoint */
-    KL_PLAN_RELEASE,         /* a savepoint */
-    KL_PLAN_CREATE_INDEX,    /* index, table: CREATE INDEX and ALTER TABLE .. ADD UNIQUE; text: the answer, or empty */
-    KL_PLAN_DROP_INDEX,      /* table, index_id; table NULL: IF EXISTS found none, name says which; text as above */
-    KL_PLAN_CREATE_VIEW,     /* create (view_sql, view_ns; cols are made when query runs), query, replace, columns */
-    KL_PLAN_DROP_VIEW,       /* table; NULL: IF EXISTS found none, name says which */
-    KL_PLAN_CREATE_TABLE_AS, /* create (cols are made from query's), query, columns, with_data */
-    KL_PLAN_COMMENT,         /* alter (op COMMENT), table */
+    KL_PLAN_SAVEPOINT,   /* name is the savepoint */
+    KL_PLAN_ROLLBACK_TO, /* name is the savepoint */
+    KL_PLAN_RELEASE,     /* name is the savepoint */
+    /* CREATE INDEX or ALTER TABLE ... ADD UNIQUE. Uses index and table; text is the success message, or empty. */
+    KL_PLAN_CREATE_INDEX,
+    /* Uses table and index_id; text is the success message, or empty. If IF EXISTS found no index, table is NULL and
+     * name is the missing index. */
+    KL_PLAN_DROP_INDEX,
+    /* Uses query, replace, columns, and view_sql and view_ns of create. create->cols is filled in when the query
+     * runs. */
+    KL_PLAN_CREATE_VIEW,
+    KL_PLAN_DROP_VIEW,       /* uses table; if IF EXISTS found no view, table is NULL and name is the missing view */
+    KL_PLAN_CREATE_TABLE_AS, /* uses create (with columns derived from the query), query, columns and with_data */
+    KL_PLAN_COMMENT,         /* uses table, and alter with the COMMENT operation */
     KL_PLAN_CREATE_STORAGE,
-    KL_PLAN_ALTER_STORAGE, /* storage: what is not given is NULL */
-    KL_PLAN_DROP_STORAGE,  /* name */
-    KL_PLAN_CHECK_STORAGE, /* name, extended */
+    KL_PLAN_ALTER_STORAGE, /* uses storage, in which unspecified options are NULL */
+    KL_PLAN_DROP_STORAGE,  /* uses name */
+    KL_PLAN_CHECK_STORAGE, /* uses name and extended */
     KL_PLAN_FLUSH,
-    KL_PLAN_COMPACT,                /* table; or name: every table of a namespace */
-    KL_PLAN_KILL_JOB,               /* name */
-    KL_PLAN_KILL_QUERY,             /* name */
-    KL_PLAN_KILL_SESSION,           /* name */
-    KL_PLAN_BACKUP,                 /* text: the path; user: the pattern of BACKUP USER, or NULL */
-    KL_PLAN_RESTORE,                /* text: the path; name: a namespace, empty: all; moment_us */
-    KL_PLAN_RESTORE_TABLE,          /* text: the path; restore_table */
-    KL_PLAN_CREATE_BACKUP_SCHEDULE, /* schedule; if_not_exists */
-    KL_PLAN_ALTER_BACKUP_SCHEDULE,  /* name, schedule_change */
-    KL_PLAN_DROP_BACKUP_SCHEDULE,   /* name, if_exists */
-    KL_PLAN_EXPORT,                 /* the caller's data */
-    KL_PLAN_DESCRIBE_HISTORY, /* table: one row a column and schema version; rows come from kl_sql_describe_history */
-    KL_PLAN_CREATE_TOPIC,     /* topic, as in the next ones; if_not_exists; text: FROM QUERY, or empty */
+    KL_PLAN_COMPACT,                /* uses table, or name for all tables of a namespace */
+    KL_PLAN_KILL_JOB,               /* uses name */
+    KL_PLAN_KILL_QUERY,             /* uses name */
+    KL_PLAN_KILL_SESSION,           /* uses name */
+    KL_PLAN_BACKUP,                 /* text is the path; user holds the pattern of BACKUP USER, or is NULL */
+    KL_PLAN_RESTORE,                /* text is the path; name is a namespace, or empty for all; uses restore_time_us */
+    KL_PLAN_RESTORE_TABLE,          /* text is the path; uses restore_table */
+    KL_PLAN_CREATE_BACKUP_SCHEDULE, /* uses schedule and if_not_exists */
+    KL_PLAN_ALTER_BACKUP_SCHEDULE,  /* uses name and schedule_change */
+    KL_PLAN_DROP_BACKUP_SCHEDULE,   /* uses name and if_exists */
+    KL_PLAN_EXPORT,                 /* exports the calling user's data */
+    KL_PLAN_DESCRIBE_HISTORY, /* uses table; kl_sql_describe_history produces one row per column and schema version */
+    /* Uses topic, as do all topic statements below, and if_not_exists. text is the FROM QUERY clause, or empty. */
+    KL_PLAN_CREATE_TOPIC,
     KL_PLAN_ALTER_TOPIC,
-    KL_PLAN_DROP_TOPIC, /* if_exists */
+    KL_PLAN_DROP_TOPIC, /* uses if_exists */
     KL_PLAN_CLEAR_TOPIC,
     KL_PLAN_CONSUME,
     KL_PLAN_ACK,
     KL_PLAN_NACK,
     KL_PLAN_PUBLISH,
-    KL_PLAN_COPY, /* copy, table; query: an INSERT whose rows follow the request */
-    KL_PLAN_SET, /* name, text: for the rest of the request; statement_timeout: milliseconds in text, empty: the default
-                    again. Any other name has the only value that it can have: nothing to do */
-    KL_PLAN_COPY_TO,         /* file, query */
-    KL_PLAN_CLUSTER,         /* cluster; name: the action, as its answer calls it */
-    KL_PLAN_CREATE_TYPE,     /* enum_change, as in the next two; name: the type */
-    KL_PLAN_ALTER_TYPE,      /* if_not_exists: of the label */
-    KL_PLAN_DROP_TYPE,       /* if_exists */
-    KL_PLAN_SET_CONSTRAINTS, /* constraints */
-    KL_PLAN_LOCK,            /* table: the transaction rests on all of its rows */
-    KL_PLAN_NOTHING,         /* name: the statement, which has no work here; notice: why */
-    KL_PLAN_CREATE_TOKEN,    /* token, as in the next two */
+    KL_PLAN_COPY, /* uses copy and table; query is an INSERT whose rows the client sends after the request */
+    /* Sets the setting `name` to `text` for the rest of the request. For statement_timeout, text is in milliseconds, or
+     * empty to restore the default. Any other setting has only one possible value, so there is nothing to do. */
+    KL_PLAN_SET,
+    KL_PLAN_COPY_TO,         /* uses file and query */
+    KL_PLAN_CLUSTER,         /* uses cluster; name is the action as it appears in the response */
+    KL_PLAN_CREATE_TYPE,     /* uses enum_change, as do ALTER TYPE and DROP TYPE; name is the type */
+    KL_PLAN_ALTER_TYPE,      /* if_not_exists refers to the enum label */
+    KL_PLAN_DROP_TYPE,       /* uses if_exists */
+    KL_PLAN_SET_CONSTRAINTS, /* uses constraints */
+    KL_PLAN_LOCK,            /* adds all rows of `table` to the transaction's read set */
+    KL_PLAN_NOTHING, /* accepted statement that has no effect; name is the statement, and notice gives the reason */
+    KL_PLAN_CREATE_TOKEN, /* uses token, as do ALTER TOKEN and DROP TOKEN */
     KL_PLAN_ALTER_TOKEN,
-    KL_PLAN_DROP_TOKEN,  /* if_exists */
-    KL_PLAN_UNDO,        /* undo */
-    KL_PLAN_SHOW_CHANGE, /* undo: the change whose rows are shown */
-    KL_PLAN_STANDING,    /* standing: a query that feeds a topic comes or goes */
+    KL_PLAN_DROP_TOKEN,  /* uses if_exists */
+    KL_PLAN_UNDO,        /* uses undo */
+    KL_PLAN_SHOW_CHANGE, /* undo identifies the change whose rows are shown */
+    KL_PLAN_STANDING,    /* adds or drops a standing query that feeds a topic; uses standing */
 };
 
-/* What a filter says about one column: the range, or the set, that its values lie in. A scan leaves out files by it,
- * and a change finds the subscriptions that it may concern. It may let in too much, never too little. */
-enum kl_range_null { KL_RANGE_VALUE, KL_RANGE_NULL, KL_RANGE_EITHER }; /* whether the column is NULL */
+/* A predicate range is the range or set of values that a filter allows for one column. Scans use it to skip segments,
+ * and live queries use it to find the subscriptions that a change may affect. It may cover too many rows, but never too
+ * few. */
+/* column is not NULL, is NULL, or may be either */
+enum kl_range_null { KL_RANGE_VALUE, KL_RANGE_NULL, KL_RANGE_EITHER };
 struct kl_predicate_range {
-    int16_t col;  /* -1: the filter says nothing */
+    int16_t col;  /* column number, or -1 if the filter implies no range */
     uint8_t null; /* enum kl_range_null */
-    size_t n_in;  /* a value is one of these; else it lies between lo and hi, either may be NULL */
+    /* If n_in > 0, the value is one of `in`. Otherwise it lies between lo and hi, either of which may be NULL. */
+    size_t n_in;
     const struct kl_expr **in;
     const struct kl_expr *lo, *hi;
     bool lo_excl, hi_excl;
-    const struct kl_expr *in_set; /* of a subscription, instead: as in struct kl_access_path */
+    const struct kl_expr *in_set; /* in a subscription: subquery that replaces `in` (see struct kl_access_path) */
 };
-/* The same for one execution (ev->params, session, now_us, arena). */
+/* A predicate range evaluated for one execution, using its parameters, session, now_us and arena. */
 struct kl_range_values {
-    const struct kl_range_values *next; /* another range that a row has to be in as well, or NULL */
-    int16_t col;                        /* -1: any row may match */
+    const struct kl_range_values *next; /* another range that a row must also be in, or NULL */
+    int16_t col;                        /* column number, or -1 if any row may match */
     uint8_t null;
-    bool none;   /* no row can match */
-    size_t n_in; /* ascending, each once */
+    bool none;   /* set if no row can match */
+    size_t n_in; /* number of values in `in`, which are distinct and ascending */
     struct kl_val *in;
-    struct kl_val lo, hi; /* null: no bound. All values have the column's type */
+    struct kl_val lo, hi; /* bounds; a NULL value means unbounded. All values have the column's type. */
     bool lo_excl, hi_excl;
 };
 
-/* Words that every row has to have, and a text index that knows which rows have them. */
+/* A text search that every row must match, and the text index that finds the matching rows. */
 struct kl_access_search {
     uint32_t index_id;
     int language;
-    bool is_tsquery;             /* else words for a search box */
-    const struct kl_expr *query; /* needs no row */
+    bool is_tsquery;             /* whether the query is a tsquery, rather than words typed into a search box */
+    const struct kl_expr *query; /* search query; does not read a row */
 };
 
-/* ORDER BY a distance, with a LIMIT: a vector index knows the nearest rows. */
+/* A nearest-neighbor search (ORDER BY a distance, with a LIMIT) that a vector index can serve. */
 struct kl_access_nearest {
     uint32_t index_id;
-    const struct kl_expr *query;                   /* an EMBEDDING of the column's length; needs no row */
-    const struct kl_expr *filter, *limit, *offset; /* of the statement; NULL: it has none */
-    const int16_t *slots;                          /* what filter sees */
+    const struct kl_expr *query;                   /* an EMBEDDING with the column's dimension; does not read a row */
+    const struct kl_expr *filter, *limit, *offset; /* the statement's clauses; each is NULL if absent */
+    const int16_t *slots;                          /* columns that the filter reads */
     size_t n_slots;
-    const struct kl_access_search *search; /* ORDER BY HYBRID(..): rows that it finds are wanted too; else NULL */
+    /* for ORDER BY HYBRID(...): text search whose rows are also needed; otherwise NULL */
+    const struct kl_access_search *search;
 };
 
-/* A condition that limits the values of one column of a key or index. */
+/* A condition that bounds the values of one column of a primary key or index. */
 struct kl_access_bound {
     enum kl_bound_op { KL_BOUND_GT, KL_BOUND_GE, KL_BOUND_LT, KL_BOUND_LE, KL_BOUND_NOT_NULL, KL_BOUND_LIKE } op;
-    const struct kl_expr *value; /* LIKE: the pattern; NOT_NULL: none */
+    const struct kl_expr *value; /* the bound, or the pattern for KL_BOUND_LIKE; unused for KL_BOUND_NOT_NULL */
 };
 
-/* The parts of a filter that a source may evaluate itself: they read one table, and give the same answer each time. */
+/* A residual filter: the parts of a filter that a source may evaluate itself, because they read only its table and are
+ * deterministic. */
 struct kl_access_sieve {
-    const struct kl_expr *test; /* NULL: there are none */
-    const int16_t *slots;       /* that it sees: the first ones of the scan */
+    const struct kl_expr *test; /* the condition, or NULL if no part qualifies */
+    const int16_t *slots;       /* columns that the condition reads, which are the first slots of the scan */
     size_t n_slots;
 };
 
-/* How a native statement reaches its rows: by primary key, else by an index, else by the partition in _seq order. None
- * of the expressions reads the table's own row. The filter is still evaluated on what comes out. A value that is NULL
- * matches nothing. */
+/* An access path describes how a native statement finds its rows: by primary key, by an index, or by scanning the
+ * partition in _seq order. None of its expressions reads the table's own row. The filter is still evaluated on the rows
+ * that the path returns. A NULL value matches nothing. */
 struct kl_access_path {
-    const struct kl_expr **pk; /* one per key column: point access; NULL: not by key */
-    bool key_alone;            /* with pk: the filter looks at no other column */
-    uint32_t index_id;         /* 0: not by index. Else a READY index of the table */
-    bool by_key;               /* index_id 0: ranges of the primary key */
+    const struct kl_expr **pk; /* for a point lookup, one value per primary key column; otherwise NULL */
+    bool key_alone;            /* in a point lookup: the filter reads no columns outside the primary key */
+    uint32_t index_id;         /* index to use, which is READY; 0 if the path uses no index */
+    bool by_key;               /* with index_id 0: the path reads ranges of the primary key */
 
-    /* Ranges of that key or index, column by column: equalities, a list, more equalities, bounds. Any may be absent. */
-    size_t n_eq, n_eq_after;   /* columns with `= value` before the list, and after it */
-    const struct kl_expr **eq; /* of both */
-    uint32_t null_eqs;         /* bit i: eq[i] is no value but the test `column IS NULL` */
-    size_t n_in;               /* the list */
+    /* The ranges to read from the key or index. Its columns are constrained in this order: equalities, an IN list, more
+     * equalities, and bounds. Each part is optional. */
+    size_t n_eq, n_eq_after;   /* numbers of equality columns before and after the IN list */
+    const struct kl_expr **eq; /* values of all n_eq + n_eq_after equalities */
+    uint32_t null_eqs;         /* bit i is set if eq[i] stands for `column IS NULL` rather than a value */
+    size_t n_in;               /* number of values in the IN list */
     const struct kl_expr **in;
-    const struct kl_expr *in_set; /* instead of `in`: a subquery has the values; or a constant, see plan/skip.h */
+    /* replaces `in`: a subquery that provides the values, or a constant for a skip scan (plan/skip.h) */
+    const struct kl_expr *in_set;
     const struct kl_access_bound *bounds;
     size_t n_bounds;
-    /* OR, instead: the rows of all these ranges, each once. With index_id or by_key they are all ranges of that one. */
+    /* For an OR condition, the path is instead the union of these paths, without duplicates. If index_id or by_key is
+     * set, all arms are ranges of that index or key. */
     const struct kl_access_path *arms;
     size_t n_arms;
-    const struct kl_expr *when; /* of an arm: it has no rows unless this is true; or NULL */
-    bool exact;   /* the ranges say all that the filter says, and there is no guard: entries can be counted */
-    bool is_weak; /* they may well hold most rows: they come of flags, NULL tests, patterns or OR */
+    const struct kl_expr *when; /* optional condition of an arm; the arm is empty unless it is true */
+    /* The ranges are equivalent to the filter and there is no policy filter, so counting index entries counts the
+     * matching rows. */
+    bool exact;
+    bool is_weak; /* the ranges may cover most rows, because they come from booleans, NULL tests, patterns or OR */
 
-    const struct kl_expr *after_seq,
-        *upto_seq; /* partition scans: no `_seq` below after_seq or above upto_seq matters, or NULL */
+    /* For partition scans, optional bounds on _seq. Rows below after_seq or above upto_seq can be skipped. */
+    const struct kl_expr *after_seq, *upto_seq;
 
-    bool ordered;       /* rows come out in the order that ORDER BY asks for: nothing to sort, stop at the LIMIT */
-    size_t n_ordered;   /* else: in the order of so many of its leading keys */
-    bool backward;      /* from the end of the range to its start */
-    size_t n_merged;    /* not 0: ranges differ in so many leading columns, and are merged by the columns after them */
-    bool nulls_moved;   /* NULLs of column `nulls_col` come at the other end than they have in the index */
-    size_t nulls_col;   /* of the index */
-    bool newest_likely; /* ORDER BY .. DESC LIMIT, not served by the path: what was written last is likely to be among
-                         * the first, so a scan that may as well start there leaves the sorter less to do */
+    bool ordered;     /* rows are returned in ORDER BY order, so no sort is needed and the scan can stop at the LIMIT */
+    size_t n_ordered; /* if not `ordered`: number of leading ORDER BY keys by which the rows are sorted */
+    bool backward;    /* whether the range is read from its end to its start */
+    /* if nonzero, the ranges differ in this many leading columns and are merged by the following columns */
+    size_t n_merged;
+    bool nulls_moved; /* NULLs in column nulls_col are returned at the opposite end from their position in the index */
+    size_t nulls_col; /* position of that column within the index */
+    /* Set for an ORDER BY ... DESC LIMIT that the path does not provide. Recently written rows are likely to be in the
+     * result, so a scan that can start with them saves the sorter work. */
+    bool newest_likely;
 
-    /* Other ranges that hold every row of the filter. The engine counts entries when the statement runs, and may read
-     * one of them or the whole partition instead. Rows come in the order that is promised above all the same. */
+    /* Alternative paths, each of which also covers every row that matches the filter. At run time, the engine counts
+     * index entries and may read one of them, or the whole partition, instead. Rows are still returned in the order
+     * that this path promises. */
     const struct kl_access_path *others;
     size_t n_others;
-    const struct kl_access_sieve *sieve;  /* of a path with an order; NULL: the ranges leave nothing to test */
-    const struct kl_expr *limit, *offset; /* of the statement, for that choice; NULL: it has none */
-    /* MIN and MAX, instead of all the above: only the first row of each of these paths that passes its sieve. */
+    /* residual filter of an ordered path, or NULL if the ranges leave nothing to test */
+    const struct kl_access_sieve *sieve;
+    /* the statement's LIMIT and OFFSET, or NULL; used to choose among the alternatives */
+    const struct kl_expr *limit, *offset;
+    /* For MIN and MAX, these paths replace all of the above. Only the first row of each path that passes its residual
+     * filter is read. */
     const struct kl_access_path *ends;
     size_t n_ends;
 
-    const struct kl_access_search *search;   /* rows that it finds, where a statement reads at a snapshot. Then nothing
-                                              of the above is set: the partition is what is read otherwise */
-    const struct kl_access_nearest *nearest; /* may be used in place of reading the whole partition, which is what the
-                                                rest of the path says; NULL: none */
-    const struct kl_predicate_range *filter_ranges; /* one a column that the filter names; independent of the path */
+    /* A text search that finds the rows if the statement reads from a snapshot. When this is set, none of the fields
+     * above is, and the fallback is a scan of the partition. */
+    const struct kl_access_search *search;
+    /* An optional vector search. It may be used instead of the rest of the path, which then describes a scan of the
+     * whole partition. */
+    const struct kl_access_nearest *nearest;
+    /* one range per column that the filter constrains; independent of the path */
+    const struct kl_predicate_range *filter_ranges;
     size_t n_filter_ranges;
-    int score; /* how much it is likely to narrow: 1000 one row by key, 900 by a unique index, from 400 equalities, from
-                  200 a list or range, less: not at all */
+    /* Estimated selectivity: 1000 for one row by primary key, 900 for one row by a unique index, at least 400 for
+     * equalities, and at least 200 for a list or range. A path with a lower score does not narrow the scan. */
+    int score;
 };
-/* It reads entries of the primary key or of indexes. */
+/* Returns true if the path reads entries of the primary key or of an index. */
 static inline bool kl_access_reads_entries(const struct kl_access_path *p) {
     return p->index_id != 0 || p->by_key || p->n_arms > 0 || p->n_ends > 0;
 }
-/* It is the scan of a whole partition. */
+/* Returns true if the path scans a whole partition. */
 static inline bool kl_access_reads_all(const struct kl_access_path *p) {
     return p->pk == NULL && !kl_access_reads_entries(p) && p->search == NULL && p->after_seq == NULL &&
            p->upto_seq == NULL;
 }
 
-/* What INSERT, UPDATE and DELETE share. Expressions see the slots of struct kl_plan_dml: every column in order, then
- * _seq; of the new row, for DELETE of the row that goes. */
+/* The parts of a plan that INSERT, UPDATE and DELETE share. Its expressions read the slots of struct kl_plan_dml: all
+ * columns in order, then _seq. These hold the new row or, for DELETE, the deleted row. */
 struct kl_plan_write {
-    const struct kl_expr *
-        *checks; /* CHECK constraints of table->checks, same order: FALSE is a violation, NULL is not */
+    /* CHECK constraints, in the order of table->checks. FALSE is a violation, but NULL is not. */
+    const struct kl_expr **checks;
     size_t n_checks;
-    const struct kl_expr **defaults; /* by column: of those whose DEFAULT is an expression; NULL: there are none */
-    const struct kl_expr *
-        *returning; /* RETURNING: one expression per output column; evaluated after the row was written */
+    const struct kl_expr **defaults; /* DEFAULT expressions indexed by column, or NULL if no column has one */
+    /* One RETURNING expression per output column, evaluated after the row is written. */
+    const struct kl_expr **returning;
     const struct kl_sink_col *ret_cols;
-    size_t n_returning; /* 0: the statement answers with a count */
-    /* Rows come from a SELECT or DUCK plan over the same values; NULL: from VALUES, or from the native filter.
-     * INSERT: one output column per target. UPDATE: _seq of a row of the target (BIGINT), then one per assigned column;
-     * the first row for a _seq counts. DELETE: _seq. Its values: kl_sql_query_values. */
+    size_t n_returning; /* number of RETURNING columns; if 0, the statement returns a row count */
+    /* A SELECT or DUCK plan that produces the rows to write, or NULL if they come from VALUES or from the native
+     * filter. It uses the statement's values; bind them with kl_sql_query_values. Its output columns are:
+     * - INSERT: one per target column.
+     * - UPDATE: the target row's _seq (BIGINT), then one per assigned column. The first row for each _seq wins.
+     * - DELETE: the target row's _seq. */
     struct kl_plan *query;
-    const struct kl_guard *insert_guard, *update_guard; /* that a new row, or a new version, has to pass; or NULL */
-    const struct kl_guard *file_guard; /* with either, if the table has files: rows whose files may be named again */
+    /* Filters that an inserted row and an updated row must pass, or NULL. */
+    const struct kl_guard *insert_guard, *update_guard;
+    /* Set along with either of the filters above if the table has FILE columns. It selects the rows whose files the
+     * user may reference again. */
+    const struct kl_guard *file_guard;
 };
-/* ON CONFLICT. */
+/* The ON CONFLICT clause of an INSERT. */
 struct kl_plan_conflict {
-    bool any;                     /* DO NOTHING without a target: any unique key */
-    uint32_t index_id;            /* the unique index that is the target; 0: the primary key */
-    bool update;                  /* DO UPDATE; else DO NOTHING */
-    const struct kl_expr *filter; /* WHERE of DO UPDATE, or NULL */
+    bool any;                     /* DO NOTHING without a conflict target, which applies to every unique key */
+    uint32_t index_id;            /* unique index that is the conflict target, or 0 for the primary key */
+    bool update;                  /* true for DO UPDATE, false for DO NOTHING */
+    const struct kl_expr *filter; /* WHERE condition of DO UPDATE, or NULL */
     size_t n_set;
     uint16_t *set_cols;
-    const struct kl_expr **set_exprs; /* NULL: DEFAULT. filter and these see: every column of the old row, its _seq,
-                                         every column of EXCLUDED */
+    /* The assigned values; a NULL element means DEFAULT. These expressions and the filter read all columns of the old
+     * row, its _seq, and then all columns of EXCLUDED. */
+    const struct kl_expr **set_exprs;
 };
 
 struct kl_plan_insert {
     size_t n_targets;
-    uint16_t *targets;            /* columns of the table that are given, in the order given */
-    size_t n_rows;                /* row shapes: 1 when all rows have one shape, and then values repeat with `stride` */
-    const struct kl_expr **cells; /* n_rows * n_targets; NULL: DEFAULT */
-    unsigned stride;              /* values per row in a collapsed VALUES list; 0: not collapsed */
-    struct kl_plan_conflict *conflict; /* NULL: none */
+    uint16_t *targets; /* target columns, in the order that the statement lists them */
+    /* Number of rows in `cells`. It is 1 for a collapsed VALUES list, whose rows share the same expressions and have
+     * `stride` values each. */
+    size_t n_rows;
+    const struct kl_expr **cells;      /* n_rows * n_targets expressions; a NULL element means DEFAULT */
+    unsigned stride;                   /* values per row in a collapsed VALUES list; 0 if the list is not collapsed */
+    struct kl_plan_conflict *conflict; /* ON CONFLICT clause, or NULL */
 };
 struct kl_plan_dml {
-    const int16_t
-        *slots; /* what filter and assignments see; always all columns of the table in order, then KL_COL_SEQ */
+    /* The columns that the filter and the assignments read: always all columns of the table in order, then
+     * KL_COL_SEQ. */
+    const int16_t *slots;
     size_t n_slots;
     const struct kl_expr *filter;
-    size_t n_set; /* UPDATE */
+    size_t n_set; /* number of assignments in an UPDATE */
     uint16_t *set_cols;
-    const struct kl_expr **set_exprs; /* NULL: DEFAULT */
+    const struct kl_expr **set_exprs; /* assigned values; a NULL element means DEFAULT */
 };
-/* A subscription that is kept up to date row by row. */
+/* The plan of a subscription that is maintained incrementally, one changed row at a time. */
 struct kl_plan_live {
-    const int16_t *slots; /* what filter and output columns need */
+    const int16_t *slots; /* columns that the filter and the output need */
     size_t n_slots;
     const struct kl_expr *filter;
-    size_t n_cols; /* output columns, in order; SELECT * ends with _seq, _deleted; a projection gets _seq appended */
-    const int16_t *cols; /* column index of the table or KL_COL_* */
+    /* Number of output columns. SELECT * ends with _seq and _deleted, and an explicit column list gets _seq
+     * appended. */
+    size_t n_cols;
+    const int16_t *cols; /* for each output column, a table column number or a KL_COL_* constant */
     const struct kl_sink_col *desc;
-    bool keyed;                      /* its rows hold the whole primary key */
-    bool uses_session;               /* the filter reads the session: users cannot share its result */
-    struct kl_predicate_range range; /* the one that narrows most */
+    bool keyed;                      /* whether the output includes the whole primary key */
+    bool uses_session;               /* the filter reads the session, so different users cannot share its result */
+    struct kl_predicate_range range; /* most selective predicate range of the filter */
 };
-/* A key of a subscription's ORDER BY, so that its client can sort. */
+/* One ORDER BY key of a subscription, which the client needs to sort the rows. */
 struct kl_live_order {
-    struct kl_slice name; /* of an output column; empty: `place` says which one */
-    int place;            /* among the output columns; below 0: from the end */
+    struct kl_slice name; /* name of an output column; if empty, `position` identifies the column */
+    int place;            /* index of the output column; a negative index counts from the end */
     bool descending, nulls_first;
-    bool hidden; /* the query does not select it: the column is there for the order alone */
+    bool hidden; /* the query does not select the column, which was added only for sorting */
 };
 struct kl_plan_scan {
-    struct kl_table *table; /* counted by the plan */
-    const int16_t *slots;   /* columns this statement can read of it; kl_sink_col i describes slot i */
+    struct kl_table *table; /* the plan holds a reference */
+    const int16_t *slots;   /* columns of the table that the statement can read; cols[i] describes slot i */
     const struct kl_sink_col *cols;
     size_t n_slots;
-    const struct kl_guard *guard; /* NULL: the caller has every row */
-    struct kl_access_path access; /* as far as the statement's conditions on this table tell */
+    const struct kl_guard *guard; /* policy filter, or NULL if the user may read every row */
+    struct kl_access_path access; /* access path derived from the statement's conditions on this table */
 };
-/* Files in a storage: what read_parquet(STORAGE 'id', 'path') and its like read, or COPY .. TO STORAGE writes. Options
- * that are not given are zero. */
+/* Formats of data files in a storage, which functions such as read_parquet(STORAGE 'id', 'path') read and COPY ... TO
+ * STORAGE writes. */
 enum kl_data_format { KL_DATA_PARQUET, KL_DATA_CSV, KL_DATA_JSON };
-/* The first line of CSV: a row, or the names of the columns; MATCH: they say which is which. */
+/* Whether the first line of a CSV file holds column names. With MATCH, the names determine which field belongs to which
+ * column. */
 enum kl_header { KL_HEADER_UNSAID, KL_HEADER_NO, KL_HEADER_YES, KL_HEADER_MATCH };
+/* A data file and its options. Options that were not specified are zero. */
 struct kl_plan_file {
     enum kl_data_format format;
     enum kl_header header;
     struct kl_slice storage, path;
-    unsigned path_value;         /* of a reader: number of the value that is the path, instead; 0: none */
-    char delimiter;              /* CSV */
-    bool all_text;               /* read_csv: every column is TEXT */
-    bool lines;                  /* JSON: an object a line */
-    bool overwrite;              /* COPY */
-    const char *compression;     /* COPY, Parquet */
-    const char *ending, *packed; /* COPY: ".csv"; ".gz", ".zst" or "" */
+    unsigned path_value;         /* when reading: 1-based index of the statement value that replaces `path`, or 0 */
+    char delimiter;              /* field delimiter for CSV */
+    bool all_text;               /* for read_csv: read every column as TEXT */
+    bool lines;                  /* for JSON: the file has one object per line */
+    bool overwrite;              /* whether COPY may replace an existing file */
+    const char *compression;     /* compression codec for COPY to Parquet */
+    const char *ending, *packed; /* for COPY: an extension such as ".csv", and ".gz", ".zst" or "" */
 };
-/* Format, delimiter, lines, ending and packed as the path's ending has them; false: it has none of these. */
+/* Sets format, delimiter, lines, extension and compression_suffix from the extension of a path. Returns false if the
+ * extension is not supported. */
 bool kl_data_file_name(struct kl_slice path, struct kl_plan_file *ret);
 #define KL_DATA_ENDINGS ".parquet, .csv, .tsv, .json, .jsonl or .ndjson, but for Parquet also with .gz or .zst"
-char kl_data_delimiter(struct kl_slice s); /* 0: it is none */
+/* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
+char kl_data_delimiter(struct kl_slice s);
 #define KL_DATA_DELIMITER "is one ASCII character, not a quote"
-#define KL_PLAN_FILES_MAX 8 /* of one statement; each may be a pattern */
+#define KL_PLAN_FILES_MAX 8 /* maximum number of files in one statement; each may be a pattern */
 struct kl_plan_duck {
-    struct kl_slice sql; /* DuckDB's dialect; table n is kl_scan_n(); values are $1.. of bound->vals */
+    struct kl_slice sql; /* SQL in DuckDB's dialect; table n is kl_scan_n(), and $1, $2, ... are bound->vals */
     struct kl_plan_scan *scans;
     size_t n_scans;
-    unsigned depth;     /* of its queries and expressions inside each other */
-    size_t n_relations; /* that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM */
-    const struct kl_plan_file *files; /* n is kl_file_n() */
+    unsigned depth; /* maximum nesting depth of the statement's queries and expressions */
+    /* Number of relations that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM. */
+    size_t n_relations;
+    const struct kl_plan_file *files; /* files to read; file n is kl_file_n() in the SQL */
     size_t n_files;
-    unsigned limit,
-        offset;   /* number of the value that is the statement's LIMIT, OFFSET; 0: none; kl_sql_bind has checked it */
-    bool limited; /* the statement as a whole has a LIMIT */
-    bool reads_catalog;   /* relations or functions of PostgreSQL's catalog */
-    bool no_columns;      /* SELECT FROM t: DuckDB is asked for one, which is not shown */
-    const uint8_t *flags; /* of the result's columns that are columns of tables; NULL: none known */
+    /* 1-based indexes of the values that hold the statement's LIMIT and OFFSET, or 0 if absent. kl_sql_bind has
+     * validated those values. */
+    unsigned limit, offset;
+    bool limited;         /* whether the outermost query has a LIMIT */
+    bool reads_catalog;   /* whether the query uses relations or functions of PostgreSQL's catalog */
+    bool no_columns;      /* empty select list (SELECT FROM t); DuckDB returns one dummy column, which is hidden */
+    const uint8_t *flags; /* flags of the result columns that are plain table columns; NULL if none are known */
     size_t n_flags;
-    const struct kl_sink_col *known; /* as in struct kl_duck_query */
+    const struct kl_sink_col *known; /* result columns that are known at bind time (see struct kl_duck_query) */
     size_t n_known;
     bool known_in_order;
 };
 struct kl_plan_user {
     struct kl_slice id, password, email, auth_data;
-    struct kl_slice old_password; /* ptr NULL: not given */
-    struct kl_slice storage_id;   /* empty: DEFAULT */
+    struct kl_slice old_password; /* ptr is NULL if not specified */
+    struct kl_slice storage_id;   /* empty for DEFAULT */
     struct kl_slice acts_for;
     enum kl_auth_type auth_type;
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
     bool set_create_role, create_role;
-    bool set_storage_limit, has_storage_limit; /* the second is false for DEFAULT */
-    int64_t storage_limit;                     /* bytes; 0: NONE */
+    bool set_storage_limit, has_storage_limit; /* has_storage_limit is false if the limit is set to DEFAULT */
+    int64_t storage_limit;                     /* in bytes; 0 for NONE */
 };
 
-/* Functions in a SELECT or DUCK plan whose value is not made of their arguments alone, and those that return rows. */
+/* Flags for the functions that a SELECT or DUCK plan calls: those whose result depends on more than their arguments,
+ * and those that return rows. */
 enum kl_plan_uses {
     KL_USES_CLOCK = 1,
-    KL_USES_CHANCE = 2 /* random(), new ids */,
+    KL_USES_CHANCE = 2 /* random() and functions that generate IDs */,
     KL_USES_SESSION = 4,
     KL_USES_SETS = 8,
-    KL_USES_CLAIMS = 16,  /* with SESSION: what may differ between two logins of one user */
-    KL_USES_SEQUENCE = 32 /* with CHANCE: it moves a counter, which the leader has */
+    KL_USES_CLAIMS = 16,  /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
+    KL_USES_SEQUENCE = 32 /* advances a sequence, which only the leader can do; set with KL_USES_RANDOM */
 };
 
-/* Statements about topics. What is not given is zero. */
+/* The types below describe statements about topics. Options that were not specified are zero. */
 enum kl_consume_from { KL_FROM_NONE, KL_FROM_LATEST, KL_FROM_EARLIEST, KL_FROM_OFFSET, KL_FROM_TIME, KL_FROM_SKIP };
 enum kl_topic_option {
     KL_TOPIC_RETENTION_SECONDS = 1,
@@ -363,55 +412,56 @@ enum kl_topic_option {
 struct kl_plan_topic {
     struct kl_slice ns, name;
     enum kl_topic_change {
-        KL_TOPIC_ADD_SOURCE,         /* source, table */
-        KL_TOPIC_DROP_SOURCE,        /* the same; any_op */
-        KL_TOPIC_SET_OPTIONS,        /* options */
-        KL_TOPIC_SET_GROUP,          /* group, from, partition */
-        KL_TOPIC_DROP_GROUP          /* group */
-    } change;                        /* ALTER */
-    struct kl_topic_options options; /* CREATE: all of them; ALTER: those of `given` */
-    unsigned given;                  /* bits of enum kl_topic_option */
+        KL_TOPIC_ADD_SOURCE,         /* uses source and the plan's table */
+        KL_TOPIC_DROP_SOURCE,        /* uses source, the plan's table, and any_op */
+        KL_TOPIC_SET_OPTIONS,        /* uses options */
+        KL_TOPIC_SET_GROUP,          /* uses group, from and partition */
+        KL_TOPIC_DROP_GROUP          /* uses group */
+    } change;                        /* action of ALTER TOPIC */
+    struct kl_topic_options options; /* CREATE sets all options; ALTER sets only those in `specified` */
+    unsigned given;                  /* bit mask of enum kl_topic_option */
     struct kl_topic_source source;
     bool any_op;
     struct kl_slice group, consumer;
     enum kl_consume_from from;
-    uint64_t offset;            /* ACK, NACK, KL_FROM_OFFSET, KL_FROM_SKIP */
-    int64_t time_us;            /* KL_FROM_TIME */
-    int partition;              /* -1: not given */
-    uint32_t limit;             /* CONSUME */
-    bool upto;                  /* ACK: and all before */
-    uint32_t delay_s;           /* NACK */
-    struct kl_slice key, value; /* PUBLISH; key.ptr NULL: it has none. NACK: value says why */
+    uint64_t offset;  /* message offset for ACK, NACK, KL_FROM_OFFSET and KL_FROM_SKIP */
+    int64_t time_us;  /* start time for KL_FROM_TIME */
+    int partition;    /* partition number, or -1 if not specified */
+    uint32_t limit;   /* maximum number of messages for CONSUME */
+    bool upto;        /* for ACK: also acknowledge all earlier messages */
+    uint32_t delay_s; /* for NACK: redelivery delay in seconds */
+    /* for PUBLISH: the message (key.ptr is NULL if it has no key); for NACK: value is the reason */
+    struct kl_slice key, value;
 };
 
-/* COPY .. FROM STDIN. */
+/* The options of COPY ... FROM STDIN. */
 struct kl_plan_copy {
     enum kl_copy_format format;
     char delimiter, quote;
     const char *null_text;
-    const char *encoding; /* of the text, as kl_copy_encoding has it */
+    const char *encoding; /* encoding of the input, as named by kl_copy_encoding */
     enum kl_header header;
     bool skips_existing;
-    unsigned may_refuse; /* rows that may be left out; one more ends it */
+    unsigned may_refuse; /* number of invalid rows that may be skipped before the COPY fails */
 };
-/* RESTORE TABLE. */
+/* The arguments of RESTORE TABLE. */
 struct kl_plan_restore_table {
-    struct kl_slice ns, name;           /* empty: all that the user has */
-    struct kl_slice user;               /* whose rows; empty: not given */
-    struct kl_slice into_ns, into_name; /* empty: in place */
+    struct kl_slice ns, name;           /* table to restore; empty for all of the user's data */
+    struct kl_slice user;               /* user whose rows are restored; empty if not specified */
+    struct kl_slice into_ns, into_name; /* destination table; empty to restore in place */
 };
-/* What ALTER BACKUP SCHEDULE does. */
+/* The action of ALTER BACKUP SCHEDULE. */
 enum kl_schedule_change { KL_SCHEDULE_PAUSE, KL_SCHEDULE_RESUME, KL_SCHEDULE_RUN };
-/* CLUSTER … */
+/* The action and arguments of a CLUSTER statement. */
 struct kl_plan_cluster {
     enum kl_cluster_action {
-        KL_CLUSTER_TRANSFER_LEADER, /* node */
+        KL_CLUSTER_TRANSFER_LEADER, /* uses node */
         KL_CLUSTER_STEPDOWN,
         KL_CLUSTER_TRIGGER_ELECTION,
-        KL_CLUSTER_JOIN,   /* node, rpc_addr, api_addr */
-        KL_CLUSTER_REMOVE, /* node */
+        KL_CLUSTER_JOIN,   /* uses node, rpc_addr and api_addr */
+        KL_CLUSTER_REMOVE, /* uses node */
         KL_CLUSTER_SNAPSHOT,
-        KL_CLUSTER_PURGE, /* upto */
+        KL_CLUSTER_PURGE, /* uses upto */
         KL_CLUSTER_REBALANCE,
         KL_CLUSTER_CLEAR,
         KL_CLUSTER_UPGRADE,
@@ -420,58 +470,65 @@ struct kl_plan_cluster {
     uint64_t upto;
     const char *rpc_addr, *api_addr;
 };
-/* SET CONSTRAINTS. */
+/* The arguments of SET CONSTRAINTS. */
 struct kl_plan_constraints {
     const struct kl_qualified *keys;
-    size_t n; /* 0: ALL */
+    size_t n; /* number of named constraints, or 0 for ALL */
     bool deferred;
 };
 
 /* A result column that holds a _seq, which is provisional for rows that the transaction has written. */
 struct kl_seq_output {
-    const char *name; /* of a column that * stands for; NULL: `place` identifies it */
-    int place;        /* from 0; negative: from the end */
+    const char *name; /* name of a column that * expands to; if NULL, `position` identifies the column */
+    int place;        /* 0-based column index; a negative index counts from the end */
 };
 
 struct kl_plan {
     _Atomic uint32_t refs;
     enum kl_plan_kind kind;
-    uint64_t id; /* unique in the process: key of prepared statements elsewhere */
+    uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
-    bool volatile_;         /* a non-cacheable plan */
+    bool volatile_;         /* whether the plan must not be cached */
     uint8_t uses;           /* enum kl_plan_uses */
-    struct kl_table *table; /* counted; NULL when there is no single table */
+    struct kl_table *table; /* the plan holds a reference; NULL unless the statement has a single target table */
     bool if_exists, if_not_exists;
-    bool only_empty;     /* DROP NAMESPACE: not with tables, views or topics in it */
-    bool truncate;       /* DELETE that was written as TRUNCATE; DROP SCHEMA public, which empties it */
-    bool restart;        /* TRUNCATE .. RESTART IDENTITY */
-    bool cascade;        /* DROP or TRUNCATE .. CASCADE */
-    bool drop_on_commit; /* CREATE TEMPORARY TABLE */
+    bool only_empty; /* for DROP NAMESPACE: fail if it contains tables, views or topics */
+    bool truncate; /* set for a DELETE written as TRUNCATE, and for DROP SCHEMA public, which only empties the schema */
+    bool restart;  /* set for TRUNCATE ... RESTART IDENTITY */
+    bool cascade;  /* set for DROP or TRUNCATE with CASCADE */
+    bool drop_on_commit; /* for CREATE TEMPORARY TABLE: drop the table at commit */
     bool replace, with_data, read_only, extended, force;
-    struct kl_slice name; /* namespace, live id ... */
-    struct kl_slice text; /* options JSON ... */
-    int64_t moment_us;    /* RESTORE .. TO TIMESTAMP; 0: that of the backup */
+    struct kl_slice name; /* name whose meaning depends on the kind, such as a namespace or a live query ID */
+    struct kl_slice text; /* string whose meaning depends on the kind, such as options in JSON */
+    int64_t moment_us;    /* target of RESTORE ... TO TIMESTAMP, or 0 for the time of the backup */
     struct kl_access_path access;
-    const struct kl_guard *guard;          /* of the rows that `table` has; NULL: the caller has them all */
-    const struct kl_subquery **subqueries; /* of all its guards, inner ones first */
+    const struct kl_guard *guard;          /* policy filter for `table`, or NULL if the user may access every row */
+    const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan, innermost first */
     size_t n_subqueries;
-    const struct kl_step **steps; /* SELECT: of all its queries, by their numbers; their tables are counted */
+    /* For SELECT, the join steps of all its queries, indexed by step number. The plan holds references to their
+     * tables. */
+    const struct kl_step **steps;
     size_t n_steps;
-    size_t n_queries;            /* SELECT: subqueries in its expressions */
-    struct kl_plan_write *write; /* INSERT, UPDATE, DELETE */
-    struct kl_plan *query; /* CREATE VIEW, CREATE TABLE AS, SUBSCRIBE, COPY_TO: a SELECT or DUCK plan; COPY; counted */
-    const uint16_t *row_key; /* SUBSCRIBE with a query: output columns that tell its rows apart, the primary key of its
-                                table; NULL: none do */
+    size_t n_queries;            /* for SELECT: number of subqueries in its expressions */
+    struct kl_plan_write *write; /* set for INSERT, UPDATE and DELETE */
+    /* An owned reference to a nested plan: a SELECT or DUCK plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
+     * COPY_TO, or an INSERT for COPY. */
+    struct kl_plan *query;
+    /* For SUBSCRIBE with a query, the output columns that identify a row (the primary key of its table), or NULL if no
+     * columns do. */
+    const uint16_t *row_key;
     size_t n_row_key;
-    bool is_window;   /* SUBSCRIBE with a query that reads the clock: time alone only lets rows leave */
-    bool has_row_seq; /* SUBSCRIBE: the last column of its query is the _seq of the row, which clients do not get */
-    const struct kl_live_order *order; /* SUBSCRIBE; none either when clients cannot sort by it */
+    /* For SUBSCRIBE with a query that reads the clock: the passage of time can remove rows, but cannot add any. */
+    bool is_window;
+    bool has_row_seq; /* for SUBSCRIBE: the query's last column is the row's _seq, which is not sent to clients */
+    /* sort keys of SUBSCRIBE; empty if there are none or clients cannot sort by them */
+    const struct kl_live_order *order;
     size_t n_order;
-    const char *notice;              /* CREATE TABLE: what it asks for and does not get; NULL: nothing */
-    const struct kl_plan_file *file; /* COPY_TO */
-    const struct kl_slice *columns;  /* CREATE VIEW, CREATE TABLE AS: names given for the query's columns */
+    const char *notice;              /* for CREATE TABLE: notice about requested features that are ignored, or NULL */
+    const struct kl_plan_file *file; /* output file of COPY_TO */
+    const struct kl_slice *columns;  /* explicit column names of CREATE VIEW or CREATE TABLE AS */
     size_t n_columns;
-    const struct kl_seq_output *seq_outputs; /* of SELECT or RETURNING; use kl_plan_output_is_seq */
+    const struct kl_seq_output *seq_outputs; /* _seq columns of SELECT or RETURNING; use kl_plan_output_is_seq */
     size_t n_seq_outputs;
     uint32_t index_id;
     union {
@@ -497,100 +554,119 @@ struct kl_plan {
         struct kl_plan_standing *standing; /* sql/plan/standing.h */
         enum kl_schedule_change schedule_change;
     };
-    /* which values the statement needs: literals and parameters first, then values derived from them by a cast */
+    /* The numbers of values that an execution needs. Literals and parameters come first, followed by the values that
+     * are derived from them by a cast. */
     unsigned n_values, n_derived;
     struct kl_plan_derived {
         unsigned from;
         struct kl_type to;
     } * derived;
-    const struct kl_type *inferred; /* n_values, when it was bound with kl_sql_ctx.inferred */
+    /* n_values inferred parameter types, if the plan was bound with kl_sql_ctx.inferred */
+    const struct kl_type *inferred;
     struct kl_arena arena;
 };
+/* Adds a reference to the plan. Thread-safe. */
 void kl_plan_ref(struct kl_plan *p);
-void kl_plan_unref(struct kl_plan *p);          /* accepts NULL */
-bool kl_plan_is_write(const struct kl_plan *p); /* DML or DDL */
+/* Releases a reference, and frees the plan with the last one. Thread-safe. Accepts NULL. */
+void kl_plan_unref(struct kl_plan *p);
+bool kl_plan_is_write(const struct kl_plan *p); /* Returns true if the statement is DML or DDL. */
+/* Returns true if the plan has join steps or subqueries, and so must be run through exec/join.h. */
 static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_steps > 0 || p->n_queries > 0; }
-/* The tables that it names, one by one, some perhaps twice: `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`.
- * With those of a native SELECT's version for DuckDB; not those of policies, nor of a write's query. */
+/* Returns the next table that the plan references, or NULL after the last one. A table may be returned more than once.
+ * Use it as `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`. Includes the tables of a native SELECT's DuckDB
+ * fallback, but not those of policies or of a write's query. */
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
 /* Returns true if column i of the plan's n result columns holds a _seq. */
 bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i);
+/* Returns a static lowercase name for the kind of statement, for use in messages. */
 const char *kl_plan_kind_name(enum kl_plan_kind k);
 
-/* A plan cache belongs to one thread. */
+/* An LRU cache of plans. Each cache belongs to one thread. */
 struct kl_plan_cache;
-struct kl_plan_cache *kl_plan_cache_new(size_t max_plans); /* 0: never caches */
+/* Creates a cache for up to max_plans plans. Nothing is cached if max_plans is 0. */
+struct kl_plan_cache *kl_plan_cache_new(size_t max_plans);
+/* Frees the cache and releases its plans. Accepts NULL. */
 void kl_plan_cache_free(struct kl_plan_cache *c);
+/* Returns the number of entries in the cache. */
 size_t kl_plan_cache_size(const struct kl_plan_cache *c);
 struct kl_plan_cache_stats {
     uint64_t hits, misses;
 };
-void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret); /* any thread */
+/* Reads the hit and miss counters. May be called from any thread. */
+void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret);
 
 enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
-/* Rows of an earlier step of the statement, under the name of its WITH item. */
+/* The rows that an earlier step of the statement produced, available under the name of its WITH item. */
 struct kl_given {
     struct kl_slice name;
     struct kl_table *table;
-    const struct kl_plan *plan; /* of that step */
+    const struct kl_plan *plan; /* plan of the step that produced the rows */
 };
-/* The CPU time for binding on an event loop, if the caller cannot move to the query pool. */
+/* The CPU time limit for binding on an event loop, if the caller cannot move the work to the query pool. */
 #define KL_SQL_LOOP_ONLY_NS 50000000
 struct kl_sql_ctx {
     const struct kl_given *given;
     size_t n_given;
-    struct kl_plan_cache *cache; /* may be NULL; is NULL with given rows */
+    struct kl_plan_cache *cache; /* may be NULL, and always is if there are CTE results */
     struct kl_cat *cat;
     const struct kl_session *session;
-    enum kl_executor
-        executor; /* NATIVE: a statement that needs DuckDB is KL_E_UNSUPPORTED; DUCKDB: every SELECT goes there */
-    bool live;    /* kl_sql_bind_live sets it: what is read is subscribed to */
-    bool as_of;   /* rows of the past are read: indexes give neither their order nor their number */
-    /* One for each parameter, or NULL. Those that are KL_T_NULL get the type that the parameter meets, if there is one.
-     * The plan is not for running then. */
+    /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
+     * DuckDB. */
+    enum kl_executor executor;
+    bool live;  /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool as_of; /* the query reads past rows (AS OF), so indexes provide neither their order nor their count */
+    /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
+     * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
     struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
 };
 
-enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* and ANALYZE */ };
-/* What only one caller's text of a subscription says; its plan is shared. */
+enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* implies ANALYZE */ };
+/* The parts of a subscription statement that are specific to one client, whereas the plan is shared. */
 struct kl_bound_live {
-    struct kl_slice sql;                 /* its SELECT, without OPTIONS; borrowed from the text, or in the arena */
-    int64_t last_rows, batch_size, from; /* OPTIONS: -1 when not given */
-    bool from_number;                    /* written as a number, not as text */
+    struct kl_slice sql;                 /* the SELECT without OPTIONS; borrowed from the statement text or the arena */
+    int64_t last_rows, batch_size, from; /* values from OPTIONS; -1 if not specified */
+    bool from_number;                    /* whether `from` was written as a number rather than a string */
 };
-/* One statement, ready to run. */
+/* A statement that is ready to run: a plan and the values for one execution. */
 struct kl_bound {
-    struct kl_plan *plan;      /* one reference, given up by kl_bound_release */
-    const struct kl_val *vals; /* plan->n_values (times rows of a collapsed VALUES list), then derived; from the arena
-                                  or borrowed from text and params */
+    struct kl_plan *plan; /* owned reference, released by kl_bound_release */
+    /* plan->n_values values followed by the derived ones, repeated for each row of a collapsed VALUES list. They are
+     * allocated from the arena or borrowed from the statement text and parameters. */
+    const struct kl_val *vals;
     size_t n_vals;
-    size_t n_rows;             /* INSERT: rows of the VALUES list */
-    struct kl_slice as_user;   /* EXECUTE AS USER target; ptr NULL when there is none */
-    int64_t as_of_us;          /* SELECT .. AS OF: the moment; 0: now */
-    enum kl_explain explain;   /* EXPLAIN: the plan is that of the statement inside */
-    struct kl_bound_live live; /* plan kind SUBSCRIBE */
-    struct kl_slice cache_key; /* of the plan, in the arena; empty if no cache was used */
+    size_t n_rows;             /* for INSERT: number of rows in the VALUES list */
+    struct kl_slice as_user;   /* target of EXECUTE AS USER; ptr is NULL if there is none */
+    int64_t as_of_us;          /* timestamp of SELECT ... AS OF, or 0 for the present */
+    enum kl_explain explain;   /* EXPLAIN mode; if set, `plan` is the plan of the explained statement */
+    struct kl_bound_live live; /* set for plans of kind KL_PLAN_SUBSCRIBE */
+    struct kl_slice cache_key; /* the plan's cache key, in the arena; empty if no cache was used */
 };
+/* Releases the reference to the plan and sets b->plan to NULL. */
 void kl_bound_release(struct kl_bound *b);
 /* Adds a plan that another thread has bound to the calling thread's cache, if both have the same catalog version. */
 void kl_plan_cache_adopt(struct kl_plan_cache *c, const struct kl_bound *b);
 
-/* ---- making plans ---- */
-struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx); /* one reference */
-/* Empties a plan that could not be built, so that it can be built in another way. */
+/* ---- building plans ---- */
+/* Creates an empty plan for the catalog version of ctx. The caller owns one reference. */
+struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx);
+/* Clears a plan after a failed attempt to build it, so that it can be built again as `kind`. */
 void kl_sql__plan_reset(struct kl_plan *p, enum kl_plan_kind kind);
-void kl_sql__plan_set_table(struct kl_plan *p, struct kl_table *t); /* counts it */
-/* Copies into the plan's arena. */
+/* Sets the plan's table and takes a reference to it, releasing the previous table. */
+void kl_sql__plan_set_table(struct kl_plan *p, struct kl_table *t);
+/* Copies a string into the plan's arena. Returns KL_E_TOO_LARGE if the arena is full. */
 enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slice *ret, struct kl_err *err);
 
-/* ---- what a thread's cache holds ---- */
+/* ---- entries of a thread's plan cache ---- */
 struct kl_cached {
-    struct kl_plan *plan; /* NULL: this shape must be planned as written */
+    /* cached plan, or NULL if statements with this fingerprint must be planned from their original text */
+    struct kl_plan *plan;
 };
-/* NULL: not known, or the cache is of another catalog version (kl_sql__cache_follow moves it on). */
+/* Looks up a key. Returns NULL if it is not cached, or if the cache is for another catalog version (see
+ * kl_sql__cache_sync). */
 const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key);
-/* Takes a reference of its own; plan NULL remembers that the shape is of no use. */
+/* Adds a plan to the cache, which takes its own reference. A NULL plan records that the fingerprint cannot be
+ * planned. */
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan);
 
 #endif

@@ -1,34 +1,34 @@
-/* Plans by shape, least recently used first to go. One thread, no locks; what it hands out is
- * counted, so a plan outlives its place.
+/* An LRU cache of plans, keyed by fingerprint. It belongs to one thread and has no locks. Plans are reference-counted,
+ * so a plan can outlive its cache entry.
  *
- * The cache as a whole is of one catalog version. The first statement that comes with a newer snapshot takes out all
- * plans but those of queries that the change cannot concern, so tables that were dropped or altered are not kept alive.
- * A query is concerned by every table whose name stands in it, or in a view, or in one of its policies: a new table may
- * hide another one of its name. */
+ * All entries belong to one catalog version. The first statement with a newer snapshot evicts every plan except for
+ * queries that the change cannot affect, so dropped and altered tables are not kept alive. A query counts as affected
+ * by every table whose name appears in its text, in a view, or in one of its policies, because a new table may shadow
+ * another table of the same name. */
 #include "sql/plan/plan_cache.h"
 #include "catalog/compare.h"
 #include "sql/plan/guard.h"
 #include <ctype.h>
 #include <stdlib.h>
 
-#define MAX_CHANGED 8     /* tables; with more no plan stays */
-#define ENTRY_BYTES 16384 /* average size at which a full cache reaches its memory limit */
+#define MAX_CHANGED 8     /* if a catalog change has more table versions than this, all plans are evicted */
+#define ENTRY_BYTES 16384 /* average entry size at which a full cache reaches its memory limit */
 #define MIN_BYTES ((size_t)16 << 20)
 
 struct entry {
-    struct kl_cached content; /* first: what callers see */
+    struct kl_cached content; /* the part that lookups return; must be the first field */
     struct entry *newer, *older;
     char *key;
     size_t key_len;
-    size_t bytes; /* of the key and the plan */
+    size_t bytes; /* memory used by the key and the plan */
 };
 struct kl_plan_cache {
     struct kl_map by_key;
     struct entry *newest, *oldest;
     size_t max, bytes, max_bytes;
     uint64_t version;
-    struct kl_cat *cat;            /* of that version, counted; NULL before the first statement */
-    _Atomic uint64_t hits, misses; /* stored by the owner */
+    struct kl_cat *cat;            /* reference to the catalog snapshot of `version`; NULL before the first statement */
+    _Atomic uint64_t hits, misses; /* written only by the owning thread */
 };
 
 struct kl_plan_cache *kl_plan_cache_new(size_t max_plans) {
@@ -81,9 +81,10 @@ void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_sta
     *ret = (struct kl_plan_cache_stats){.hits = atomic_load(&c->hits), .misses = atomic_load(&c->misses)};
 }
 
-/* ---- changes of the catalog ---- */
+/* ---- catalog changes ---- */
 
-/* In any case, also as a part of a word. A name that may be spelled with escapes counts as mentioned. */
+/* Returns true if the text may mention the table name. The match is case-insensitive and includes substrings. A name
+ * that might be written with escapes always counts as mentioned. */
 static bool mentions(struct kl_slice text, const char *table) {
     struct kl_slice name = kl_slice_str(table);
     bool found = false;
@@ -108,13 +109,14 @@ static bool is_in_a_view(const struct kl_cat *cat, const struct kl_table *t) {
 static bool concerns(const struct kl_table *changed, const struct entry *e) {
     const struct kl_plan *p = e->content.plan;
     bool does = mentions(kl_slice(e->key, e->key_len), changed->name);
-    for (size_t i = 0; !does && i < p->n_subqueries; i++) { /* of policies */
+    for (size_t i = 0; !does && i < p->n_subqueries; i++) { /* Also check the tables that the plan's policies read. */
         does = kl_name_same(kl_slice_str(p->subqueries[i]->table->name), kl_slice_str(changed->name));
     }
     return does;
 }
 
-/* Tables as they were and as they are. False: the change may concern any plan. */
+/* Lists the old and new versions of the tables that differ between two catalog snapshots. Returns false if the change
+ * may affect any plan. */
 static bool list_changed(
     const struct kl_cat *from, const struct kl_cat *to, const struct kl_table **list, size_t *ret_n) {
     bool few = from && kl_cat_same_namespaces(from, to);

@@ -1,21 +1,21 @@
-/* Shapes. See shape.h.
+/* Computes statement fingerprints. See fingerprint.h.
  *
- * One pass over the tokens; a list that turns out not to collapse, or a GROUP BY met late, starts
- * it again with that knowledge (at most twice). This runs for every statement, so it touches
- * nothing but the text, the key and the values: no parser, no memory besides the arena. */
+ * The statement is tokenized in one pass. The pass restarts, at most twice, if a VALUES list turns out not to be
+ * collapsible or a GROUP BY is found. This code runs for every statement, so it uses no parser and allocates only from
+ * the arena. */
 #include "sql/plan/shape.h"
 #include "sql/func/func.h"
 #include "types/pg_type.h"
 
 #define MAX_LEVELS 64
-#define MAX_SPREAD ((size_t)1 << 22) /* values of a list's rows with what follows the list */
+#define MAX_SPREAD ((size_t)1 << 22) /* maximum number of values after trailing clauses are copied to each row */
 #define MARK_VALUE 1
 #define MARK_AGAIN 2
 
 enum level_flag {
-    L_ITEMS = 1 /* of ORDER BY, GROUP BY */,
+    L_ITEMS = 1 /* in the items of ORDER BY or GROUP BY */,
     L_WHERE = 2,
-    L_TYPE = 4 /* modifiers */
+    L_TYPE = 4 /* in the modifiers of a type name */
 };
 enum prev { P_NONE, P_WORD, P_OP, P_NUMBER, P_DOT, P_CLOSE, P_OPEN, P_PUNCT, P_MARK };
 enum outcome { DONE, AGAIN, UNUSABLE, FAILED };
@@ -30,16 +30,16 @@ struct shaper {
     size_t len, cap;
     struct kl_val *vals;
     size_t n_vals, vals_cap;
-    struct kl_slice *literals;    /* beside vals, when asked for */
-    uint32_t *value_of_param;     /* index + 1 */
-    bool only_where, no_collapse; /* what earlier passes learned */
+    struct kl_slice *literals;    /* source text of each element of vals, if requested */
+    uint32_t *value_of_param;     /* for each parameter, 1 + the index of its value, or 0 if it has not occurred yet */
+    bool only_where, no_collapse; /* set by an earlier pass: replace literals only in WHERE; do not collapse VALUES */
     uint8_t levels[MAX_LEVELS];
     unsigned level;
     enum prev prev;
     enum kl_shape_word prev_word;
     bool prev_string;
-    uint8_t type_next; /* 1: behind :: or AS; 2: and a word of the type name */
-    /* the VALUES list of an INSERT */
+    uint8_t type_next; /* position in a type name: 1 after :: or AS, 2 after a word of the name, otherwise 0 */
+    /* State of parsing the VALUES list of an INSERT. */
     enum { ROWS_NO, ROWS_WAIT, ROWS_OPEN, ROWS_IN, ROWS_AFTER, ROWS_TAIL } rows;
     bool insert, cell_start;
     size_t row_start, row_vals, first_row_len, first_row_vals, n_rows;
@@ -77,6 +77,7 @@ static bool grow_literals(struct shaper *s, size_t cap) {
     return wider;
 }
 
+/* Appends a value, and its source text if requested. Returns false if the arena is full. */
 static bool add_value(struct shaper *s, const struct kl_val *v) {
     if (s->n_vals == s->vals_cap) {
         size_t cap = s->vals_cap ? s->vals_cap * 2 : 16;
@@ -97,7 +98,7 @@ static bool add_value(struct shaper *s, const struct kl_val *v) {
     return true;
 }
 
-/* A token as it is, apart from the one before. */
+/* Appends a token to the key, preceded by a space if it would otherwise merge with the previous token. */
 static enum outcome emit(struct shaper *s, enum prev cls, struct kl_slice text, bool lower) {
     if (!room(s, text.len + 2)) {
         return fail(s, KL_E_TOO_LARGE);
@@ -121,7 +122,7 @@ static enum outcome emit(struct shaper *s, enum prev cls, struct kl_slice text, 
     return DONE;
 }
 
-/* Quoted text that stays in the shape must not hold what could be taken for a marker. */
+/* Appends a quoted token. Returns UNUSABLE if it contains a byte that could be mistaken for a marker. */
 static enum outcome emit_quoted(struct shaper *s, struct kl_slice text) {
     for (size_t i = 0; i < text.len; i++) {
         if (text.ptr[i] == MARK_VALUE || text.ptr[i] == MARK_AGAIN) {
@@ -131,6 +132,7 @@ static enum outcome emit_quoted(struct shaper *s, struct kl_slice text) {
     return emit(s, P_WORD, text, false);
 }
 
+/* Records a value and appends the marker for its type, or the untyped marker if `untyped` is set. */
 static enum outcome emit_marker(struct shaper *s, const struct kl_val *v, bool open) {
     if (!room(s, 4) || !add_value(s, v)) {
         return fail(s, KL_E_TOO_LARGE);
@@ -183,7 +185,7 @@ static bool value_may_follow(enum kl_shape_word w) {
            w == KL_W_DISTINCT;
 }
 
-/* `( )` right behind the current token: moves past it. */
+/* Consumes `( )` if it directly follows the current token, and returns whether it did. */
 static bool skip_empty_parens(struct kl_lexer *scan) {
     struct kl_lexer ahead = *scan;
     struct kl_tok t;
@@ -204,9 +206,11 @@ static void set_clause(struct shaper *s, bool items, bool where) {
     *l = (uint8_t)((*l & L_TYPE) | (items ? L_ITEMS : 0) | (where ? L_WHERE : 0));
 }
 
+/* Appends a keyword or unquoted identifier in lowercase, and tracks the current clause. Returns AGAIN at the first
+ * GROUP or DISTINCT. */
 static enum outcome on_word(struct shaper *s) {
     struct kl_slice text = s->tok.text;
-    bool name = s->prev == P_DOT; /* t.order is a column */
+    bool name = s->prev == P_DOT; /* a word after a dot, as in t.order, is never a keyword */
     if (kl_sql__is_qualifier(&s->scan, &s->tok)) {
         s->prev_word = KL_W_NONE;
         return emit(s, P_WORD, text.len == 4 ? KL_S("\"user\"") : KL_S("\"default\""), false);
@@ -232,7 +236,7 @@ static enum outcome on_word(struct shaper *s) {
         break;
     case KL_W_SELECT:
     case KL_W_SETOP:
-        s->insert = false; /* a VALUES that follows is part of a query */
+        s->insert = false; /* any later VALUES is part of a query */
         set_clause(s, false, false);
         break;
     case KL_W_ORDER:
@@ -261,7 +265,7 @@ static enum outcome on_word(struct shaper *s) {
 }
 
 /* ---- values ---- */
-/* Values of the rows behind the first one, which have no markers. */
+/* Returns the number of values in the second and later rows of a collapsed list, which have no markers. */
 static size_t repeated_vals(const struct shaper *s) {
     return s->rows == ROWS_TAIL ? (s->n_rows - 1) * s->first_row_vals : 0;
 }
@@ -279,6 +283,7 @@ static enum kl_rc param_value(struct shaper *s, struct kl_slice text, size_t *re
     return KL_OK;
 }
 
+/* Appends the marker for a $n parameter, or a back reference if the parameter has occurred before. */
 static enum outcome on_param(struct shaper *s) {
     size_t n;
     if (param_value(s, s->tok.text, &n) != KL_OK) {
@@ -286,10 +291,10 @@ static enum outcome on_param(struct shaper *s) {
     }
     const struct kl_val *v = &s->in->params[n];
     if (v->type == KL_T_EMBEDDING && !v->null) {
-        return UNUSABLE; /* its dimension is part of its type */
+        return UNUSABLE; /* the dimension is part of the type, and markers cannot express it */
     }
     if (s->rows == ROWS_IN) {
-        return emit_marker(s, v, false); /* rows repeat: each occurrence has its own place */
+        return emit_marker(s, v, false); /* in a VALUES row, every occurrence needs its own value */
     }
     if (!s->value_of_param) {
         s->value_of_param = KL_ARENA_ARRAY(s->in->arena, uint32_t, s->in->n_params);
@@ -312,6 +317,7 @@ static enum outcome on_param(struct shaper *s) {
     return DONE;
 }
 
+/* Parses a string, bytes or number token into a value. A string stays untyped. */
 static enum kl_rc literal(struct shaper *s, const struct kl_tok *t, bool negative, struct kl_val *ret) {
     switch (t->kind) {
     case KL_TOK_STRING: {
@@ -330,32 +336,37 @@ static enum kl_rc literal(struct shaper *s, const struct kl_tok *t, bool negativ
     }
 }
 
+/* Returns true if the current literal can be replaced by a marker without changing the statement's meaning or hurting
+ * its plan. */
 static bool may_replace(const struct shaper *s) {
     uint8_t l = s->levels[s->level];
-    bool operand = s->tok.kind == KL_TOK_STRING && s->prev == P_OP; /* ORDER BY e <=> '[1,2]': no item itself */
+    /* a string after an operator, as in ORDER BY e <=> '[1,2]', is not a sort item itself */
+    bool operand = s->tok.kind == KL_TOK_STRING && s->prev == P_OP;
     if ((l & L_TYPE) || ((l & L_ITEMS) && !operand) || (s->only_where && !(l & L_WHERE))) {
         return false;
     }
     if (s->level > 0 && s->prev == P_WORD && s->prev_word == KL_W_LIMIT) {
-        return false; /* in a subquery DuckDB does better with a number than with a value */
+        return false; /* DuckDB optimizes a subquery better if its LIMIT is a constant */
     }
-    if (s->tok.kind == KL_TOK_STRING) { /* DATE '..', timestamp(3) '..' */
+    if (s->tok.kind == KL_TOK_STRING) {
+        /* The string of a typed literal, such as DATE '...' or timestamp(3) '...', must stay. */
         return !(s->prev == P_CLOSE || (s->prev == P_WORD && !value_may_follow(s->prev_word)));
     }
     return true;
 }
 
+/* Replaces a literal with a marker if its context allows that, and otherwise copies it into the key. */
 static enum outcome on_literal(struct shaper *s) {
     bool string = s->tok.kind == KL_TOK_STRING;
     if (string && s->prev_string) {
-        return UNUSABLE; /* 'a' newline 'b' is one literal */
+        return UNUSABLE; /* adjacent strings separated by a newline form one literal */
     }
     enum outcome o;
     if (may_replace(s)) {
         struct kl_val v;
         enum kl_rc rc = literal(s, &s->tok, false, &v);
         if (rc == KL_OK && s->in->narrow && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
-            return UNUSABLE; /* behind a minus it is an INT */
+            return UNUSABLE; /* 2147483648 is a BIGINT, but an INT after a minus sign */
         }
         o = rc == KL_OK ? emit_marker(s, &v, false) : rc == KL_E_TOO_LARGE ? fail(s, rc) : UNUSABLE;
     } else {
@@ -370,8 +381,8 @@ static enum outcome refused(struct shaper *s, enum kl_rc rc) {
     return rc == KL_E_TOO_LARGE || rc == KL_E_INVALID_PARAMETER ? fail(s, rc) : UNUSABLE;
 }
 
-/* Is the current token, with a sign before it, a whole cell? Then its value, and the scan stands
- * behind it. */
+/* Sets *ret_is to whether the current token, or a sign and the number after it, is a whole cell of a VALUES row. If so,
+ * stores its value in *ret and advances the lexer past it. */
 static enum kl_rc cell(struct shaper *s, struct kl_val *ret, bool *ret_is) {
     struct kl_lexer ahead = s->scan;
     struct kl_tok t = s->tok;
@@ -423,11 +434,12 @@ static enum kl_rc cell(struct shaper *s, struct kl_val *ret, bool *ret_is) {
 
 /* ---- x = ANY ('{1,2}') ----
  *
- * With the array taken apart it is x IN ('1', '2'), which finds rows by key. Lists are filled up with their last value,
- * so that few lengths, and few plans, are met. What this is not sure about stays as it is. */
+ * The array is expanded to x IN ('1', '2'), which can use a key or index. The list is padded to a power of two by
+ * repeating its last value, so that few distinct plans are needed. Any form that is not clearly recognized is left
+ * unchanged. */
 #define MAX_ELEMENTS 1024
 
-/* Spares most comparisons a second look at what follows. */
+/* Cheaply checks whether ANY, ALL or SOME may follow, so that most comparisons avoid a lookahead. */
 static bool may_be_any(const struct kl_lexer *scan) {
     const char *p = scan->cur;
     while (p < scan->end && *p == ' ') {
@@ -436,13 +448,15 @@ static bool may_be_any(const struct kl_lexer *scan) {
     return p < scan->end && ((*p | 0x20) == 'a' || (*p | 0x20) == 's' || *p == '\n' || *p == '\t');
 }
 
-/* The array, and the type that its elements are cast to: empty when there is none. The scan ends behind the bracket. */
+/* Parses ANY (array), or ALL (array) if `all` is set, and advances the lexer past the closing parenthesis. Stores the
+ * elements in *ret and the name of their cast type, if any, in *ret_type. Returns false if the text has another
+ * form. */
 static bool any_array(
     struct shaper *s, struct kl_lexer *scan, bool all, struct kl_array *ret, struct kl_slice *ret_type) {
     struct kl_tok t;
     size_t n;
     struct kl_slice text;
-    bool decimals = false; /* as texts, DuckDB would round them to the scale of what they are compared with */
+    bool decimals = false; /* if left as strings, DuckDB would round them to the other operand's scale */
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");
     if (t.kind != KL_TOK_WORD || !(all ? kl_slice_ieq_str(t.text, "all") : any) || !kl_sql__scan_punct(scan, '(')) {
@@ -450,7 +464,7 @@ static bool any_array(
     }
     kl_sql__scan(scan, &t);
     if (t.kind == KL_TOK_STRING && kl_sql__string(&t, s->in->arena, &text) == KL_OK) {
-        /* as written */
+        /* The string literal is the array's text. */
     } else if (t.kind == KL_TOK_PARAM && param_value(s, t.text, &n) == KL_OK &&
                kl_type_is_text(s->in->params[n].type) && !s->in->params[n].null) {
         text = kl_val_slice(&s->in->params[n]);
@@ -478,6 +492,7 @@ static bool any_array(
     return is;
 }
 
+/* Appends an operator. Rewrites `= ANY (array)` as an IN list, and `<> ALL (array)` as a NOT IN list. */
 static enum outcome on_operator(struct shaper *s) {
     struct kl_slice op = s->tok.text;
     bool all = kl_slice_eq_str(op, "<>") || kl_slice_eq_str(op, "!=");
@@ -514,7 +529,7 @@ static enum outcome open_bracket(struct shaper *s) {
     bool group =
         s->prev == P_OPEN || s->prev == P_PUNCT || s->prev == P_OP || (s->prev == P_WORD && s->prev_word != KL_W_NONE);
     if ((up & L_ITEMS) && group) {
-        l |= L_ITEMS; /* ORDER BY (1) */
+        l |= L_ITEMS; /* an item stays an item in parentheses, as in ORDER BY (1) */
     }
     if (s->type_next == 2 && s->prev == P_WORD) {
         l |= L_TYPE;
@@ -527,9 +542,9 @@ static enum outcome open_bracket(struct shaper *s) {
     return o;
 }
 
-/* Is the first row, which ends here, nothing but cells? */
+/* Returns true if the first row of the VALUES list, which has just ended, consists only of untyped cell markers. */
 static bool only_cells(const struct shaper *s) {
-    const char *p = s->key + s->row_start + 1; /* behind the bracket */
+    const char *p = s->key + s->row_start + 1; /* skip the opening parenthesis */
     if (s->first_row_vals == 0 || s->first_row_len != 3 * s->first_row_vals + 1) {
         return false;
     }
@@ -541,8 +556,8 @@ static bool only_cells(const struct shaper *s) {
     return true;
 }
 
-/* The second row of cells alone and the next ones: their part of the key is known, and only values are read. Stops in
- * front of a row that has something else. */
+/* Reads the remaining rows of a VALUES list whose rows contain only plain cells. This fast path collects values without
+ * touching the key. It stops before the first row that contains anything else. */
 static enum outcome more_cells(struct shaper *s) {
     for (;;) {
         struct kl_lexer before = s->scan;
@@ -572,6 +587,8 @@ static enum outcome more_cells(struct shaper *s) {
     }
 }
 
+/* Finishes a row of the VALUES list. A later row is removed from the key if it equals the first; otherwise the pass
+ * restarts without collapsing. */
 static enum outcome end_row(struct shaper *s) {
     size_t len = s->len - s->row_start, n_vals = s->n_vals - s->row_vals;
     s->rows = ROWS_AFTER;
@@ -598,11 +615,11 @@ static enum outcome close_bracket(struct shaper *s) {
     return o == DONE && s->rows == ROWS_IN && s->level == 0 ? end_row(s) : o;
 }
 
-/* Between the rows of a VALUES list. */
+/* Handles a token before or between the rows of a VALUES list. */
 static enum outcome between_rows(struct shaper *s) {
     if (s->rows == ROWS_AFTER && s->tok.punct == ',') {
         s->rows = ROWS_OPEN;
-        return DONE; /* left out: the key holds one row */
+        return DONE; /* the comma is omitted, because the key holds only one row */
     }
     bool first = s->rows == ROWS_WAIT;
     if (s->rows != ROWS_AFTER && s->tok.punct == '(' && !(first && s->n_vals > 0)) {
@@ -614,16 +631,18 @@ static enum outcome between_rows(struct shaper *s) {
         s->levels[0] = 0;
         return open_bracket(s);
     }
-    s->no_collapse = true; /* values stand before the list, or it is part of a query */
+    s->no_collapse = true; /* values precede the list, or the list is part of a query */
     return AGAIN;
 }
 
-/* ON CONFLICT or RETURNING: what follows is the same for all rows, and so are its values. */
+/* Returns true if ON CONFLICT or RETURNING starts after the VALUES list. These clauses and their values are the same
+ * for all rows. */
 static bool begins_tail(const struct shaper *s) {
     return s->rows == ROWS_AFTER && s->tok.kind == KL_TOK_WORD &&
            (kl_slice_ieq_str(s->tok.text, "on") || kl_slice_ieq_str(s->tok.text, "returning"));
 }
 
+/* Handles a punctuation token. A semicolon is accepted only at the end of the statement. */
 static enum outcome on_punct(struct shaper *s) {
     switch (s->tok.punct) {
     case '(':
@@ -648,6 +667,7 @@ static enum outcome on_punct(struct shaper *s) {
     }
 }
 
+/* Handles the current token according to its kind and the state of the VALUES list. */
 static enum outcome on_token(struct shaper *s) {
     if (begins_tail(s)) {
         s->rows = ROWS_TAIL;
@@ -677,7 +697,7 @@ static enum outcome on_token(struct shaper *s) {
         return on_word(s);
     case KL_TOK_IDENT:
         if (s->tok.text.ptr[0] == '`') {
-            return UNUSABLE; /* rare enough: planned as written */
+            return UNUSABLE; /* backticks are rare, so plan from the original text */
         }
         s->prev_word = KL_W_NONE;
         s->type_next = type;
@@ -704,6 +724,8 @@ static enum outcome on_token(struct shaper *s) {
     }
 }
 
+/* Makes one pass over the statement to build the key and collect the values. Returns AGAIN if the pass must be
+ * repeated. */
 static enum outcome run(struct shaper *s) {
     s->len = s->in->prefix.len;
     s->n_vals = s->level = 0;
@@ -727,8 +749,8 @@ static enum outcome run(struct shaper *s) {
     return s->rows == ROWS_NO || s->rows >= ROWS_AFTER ? DONE : UNUSABLE;
 }
 
-/* Gives every row of the list the values that stand behind it: one row's plan has all it needs in
- * one stretch. False: too many. */
+/* Copies the values that follow the VALUES list to the end of every row, so that each row has all of its values in one
+ * contiguous range. Returns false if there would be too many values. */
 static bool spread_tail(struct shaper *s) {
     size_t row = s->first_row_vals, tail = s->n_vals - s->n_rows * row, width = row + tail;
     if (s->n_rows == 1 || tail == 0) {
@@ -774,7 +796,7 @@ enum kl_rc kl_sql__shape(const struct kl_shape_input *in, struct kl_shape *ret, 
     }
     bool collapsed = s.rows >= ROWS_AFTER;
     if (collapsed && !spread_tail(&s)) {
-        return KL_OK; /* planned as written */
+        return KL_OK; /* the statement is planned from its original text */
     }
     *ret = (struct kl_shape){.usable = true,
         .key = kl_slice(s.key, s.len),

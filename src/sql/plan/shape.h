@@ -1,87 +1,90 @@
-/* The shape of a statement: its text with literals and parameters replaced by markers, and their
- * values beside it. Statements of one shape share one plan.
+/* Statement fingerprints. A fingerprint is the text of a statement with its literals and parameters replaced by
+ * markers; their values are collected separately. Statements with the same fingerprint share one plan.
  *
- * The shape is bytes: tokens in their order, unquoted words in lower case, one space only where two
- * tokens would run together, no comments. A value is a marker:
+ * The fingerprint is a byte string: the tokens in order, with unquoted words in lowercase, no comments, and a space
+ * only where two tokens would otherwise merge. Each value is one of these markers:
  *
- *     0x01 o        open: a whole cell of an INSERT, of any type, cast when the row is made
- *     0x01 s        a quoted literal, a string or untyped NULL parameter: its type is still open
- *     0x01 a N      the same, of a parameter that is an array; N: its type (types/pg_type.h)
+ *     0x01 o           untyped: a whole cell of an INSERT, which is cast when the row is built
+ *     0x01 s           a quoted literal, or a string or untyped NULL parameter, whose type is not known yet
+ *     0x01 a N         like s, for an array parameter; N is its type (types/pg_type.h)
  *     0x01 i f b x t   BIGINT, DOUBLE, BOOLEAN, BYTES, TEXT
- *     0x01 d P S    DECIMAL; P: 1 up to 18 digits, 2 up to 38; S: 0x20 + scale
- *     0x01 T N      another type; N: 0x20 + its number
- *     0x02 H L      again the value of index H * 64 + L, both with 0x20 added: a $n used twice
+ *     0x01 d P S       DECIMAL; P is 1 for up to 18 digits or 2 for up to 38; S is 0x20 + scale
+ *     0x01 T N         any other type; N is 0x20 + its type ID
+ *     0x02 H L         a repeated $n: the value at index H * 64 + L, with 0x20 added to both H and L
  *
- * Values are numbered from 1 in order of their markers. A VALUES list whose rows have one shape
- * stands in the key as its first row; the values of the rows follow each other, each row's with
- * those of ON CONFLICT and RETURNING behind the list.
+ * Values are numbered from 1 in the order of their markers. A VALUES list whose rows all have the same fingerprint is
+ * *collapsed*: the key contains only its first row. The values are then stored row by row, and each row is followed by
+ * the values of the ON CONFLICT and RETURNING clauses.
  *
- * What would change its meaning as a parameter stays in the text: literals after a type name, type modifiers, items
- * of ORDER BY and GROUP BY other than strings behind an operator; with GROUP BY or DISTINCT, where expressions must
- * match each other, all but those of WHERE, ON and LIMIT. A statement whose shape PostgreSQL's parser then refuses is
- * planned as it was written. */
+ * A literal stays in the text if replacing it with a parameter would change its meaning. This applies to literals after
+ * a type name, type modifiers, and items of ORDER BY and GROUP BY (except strings that follow an operator). With GROUP
+ * BY or DISTINCT, where expressions must match each other, it applies to all literals outside WHERE, ON and LIMIT. If
+ * PostgreSQL's parser rejects a fingerprint, the statement is planned from its original text. */
 #ifndef KL_SQL_PLAN_SHAPE_H
 #define KL_SQL_PLAN_SHAPE_H
 
 #include "sql/lex/lex.h"
 
-#define KL_SHAPE_MAX_KEY 16384 /* a longer one is not worth a place in a cache */
+#define KL_SHAPE_MAX_KEY 16384 /* in bytes; longer fingerprints are not worth caching */
 
 struct kl_shape {
-    bool usable;         /* false: plan the text as it is; nothing below counts */
-    struct kl_slice key; /* prefix, then the shape; arena */
+    bool usable;         /* if false, the statement must be planned from its text, and the other fields are not set */
+    struct kl_slice key; /* the prefix followed by the fingerprint; allocated from the arena */
     size_t prefix_len;
-    /* n_values, times n_rows of a collapsed VALUES list; room for `spare` more */
+    /* The extracted values: n_values of them, or n_values * n_rows for a collapsed VALUES list. The array has space for
+     * `spare` more. */
     struct kl_val *vals;
     size_t n_vals, spare;
     unsigned n_values;
-    size_t n_rows;                   /* of the collapsed list; 0: not an INSERT of VALUES, or not collapsed */
-    const struct kl_slice *literals; /* n_vals, each in the statement; NULL: not asked for */
+    size_t n_rows;                   /* number of rows in the collapsed VALUES list, or 0 if the statement has none */
+    const struct kl_slice *literals; /* source text of each of the n_vals values, or NULL if not requested */
 };
 struct kl_shape_input {
     struct kl_slice stmt, prefix;
     const struct kl_val *params;
     size_t n_params;
     struct kl_arena *arena;
-    bool narrow;   /* integer literals are INT where they fit */
-    bool literals; /* also where the values stood: of a statement without a VALUES list */
+    bool narrow;   /* type integer literals as INT if they fit */
+    bool literals; /* also record the source text of each value; only for statements without a VALUES list */
 };
-/* KL_E_INVALID_PARAMETER: a $n without value. KL_E_TOO_LARGE: the arena's budget. */
+/* Computes the fingerprint of a statement and extracts its values. Returns KL_E_INVALID_PARAMETER if a $n has no value,
+ * or KL_E_TOO_LARGE if the arena is full. */
 enum kl_rc kl_sql__shape(const struct kl_shape_input *in, struct kl_shape *ret, struct kl_err *err);
-/* The shape as text for PostgreSQL's parser, NUL-terminated, with $1.. in place of markers, and
- * their types (KL_T_NULL: open). */
+/* Converts a fingerprint to NUL-terminated SQL for PostgreSQL's parser, with $1, $2, ... in place of the markers. Also
+ * returns the parameter types, where KL_T_NULL means untyped. Both are allocated from the arena. */
 enum kl_rc kl_sql__shape_text(
     const struct kl_shape *s, struct kl_arena *arena, char **ret_text, struct kl_type **ret_types, struct kl_err *err);
-/* The statement as it was written, for PostgreSQL's parser: backticks become double quotes, the ()
- * of CURRENT_USER() become blanks. Bytes keep their places (unless a backtick identifier holds a
- * double quote). */
+/* Converts the original statement to text for PostgreSQL's parser. Backticks become double quotes, the parentheses of
+ * CURRENT_USER() become spaces, and the namespaces in `default.t` and `user.t` are quoted. Byte positions are
+ * preserved, except after those added quotes or a backtick identifier that contains a double quote. */
 enum kl_rc kl_sql__plain_text(struct kl_slice stmt, struct kl_arena *arena, char **ret_text, struct kl_err *err);
-/* `default.t` and `user.t` get their quotes. A position in that text as one in the statement. */
+/* Maps a position in the output of kl_sql__plain_text to the position in the original statement, accounting for the
+ * quotes added to `default.t` and `user.t`. */
 int kl_sql__written_position(struct kl_slice stmt, int position);
-/* Type as which a parameter's value is bound. */
+/* Returns the type with which a parameter that has this value is bound. */
 struct kl_type kl_sql__param_type(const struct kl_val *v);
 
-/* ---- shape_word.c: words that matter to a shape: they open clauses in which literals stay, or stand before literals
- * ---- */
+/* ---- fingerprint_keyword.c: keywords that start a clause or may precede a literal ---- */
 enum kl_shape_word {
     KL_W_NONE,
-    KL_W_VALUE_NEXT, /* a keyword that may stand before a literal */
+    KL_W_VALUE_NEXT, /* a keyword that may precede a literal */
     KL_W_SELECT,
     KL_W_VALUES,
-    KL_W_WHERE, /* ON too */
+    KL_W_WHERE, /* WHERE or ON */
     KL_W_GROUP,
     KL_W_ORDER,
     KL_W_BY,
     KL_W_DISTINCT,
     KL_W_AS,
-    KL_W_LIMIT, /* OFFSET, FETCH too */
+    KL_W_LIMIT, /* LIMIT, OFFSET or FETCH */
     KL_W_SETOP,
-    KL_W_HAVING, /* and what else ends a WHERE */
+    KL_W_HAVING, /* HAVING, or another keyword that ends a WHERE clause */
     KL_W_NULL,
     KL_W_TRUE,
     KL_W_FALSE,
-    KL_W_NILADIC, /* CURRENT_USER and its like, which here may carry () */
+    KL_W_NILADIC, /* CURRENT_USER and similar keywords, which KalamDB also accepts with () */
 };
+/* Classifies a lowercase word. Returns KL_W_NONE if it is not one of the keywords above. */
 enum kl_shape_word kl_sql__shape_word(struct kl_slice lower);
 
 #endif

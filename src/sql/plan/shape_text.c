@@ -1,9 +1,10 @@
-/* Shapes and statements as text for PostgreSQL's parser. See shape.h. */
+/* Converts fingerprints and original statements to text for PostgreSQL's parser. See fingerprint.h. */
 #include "sql/plan/shape.h"
 #include <stdio.h>
 
-#define PLACE_SIZE 12 /* " $65535 " and to spare */
+#define PLACE_SIZE 12 /* enough for a placeholder such as " $65535 " */
 
+/* Decodes the type of the value marker at *p, and advances *p past the marker. */
 static struct kl_type kind_type(const char **p) {
     switch (*(*p)++) {
     case 'i':
@@ -25,7 +26,7 @@ static struct kl_type kind_type(const char **p) {
     case 'T':
         return (struct kl_type){.id = (uint8_t)(*(*p)++ - 0x20)};
     default:
-        return KL_TYPE(NULL); /* o, s */
+        return KL_TYPE(NULL); /* the untyped markers 'o' and 's' */
     }
 }
 
@@ -73,13 +74,13 @@ static bool carries_parens(struct kl_slice w) {
     return false;
 }
 
-/* `x` as "x". */
+/* Writes the backtick identifier `x` as "x", and returns the new end of the output. */
 static char *requote(char *out, const struct kl_tok *t) {
     struct kl_slice body = kl_sql__tok_body(t);
     *out++ = '"';
     for (size_t i = 0; i < body.len; i++) {
         char c = body.ptr[i];
-        i += c == '`'; /* doubled */
+        i += c == '`'; /* a literal backtick is written twice */
         if (c == '"') {
             *out++ = '"';
         }
@@ -89,7 +90,7 @@ static char *requote(char *out, const struct kl_tok *t) {
     return out;
 }
 
-/* The brackets of `( )` right behind the current token, or NULL. */
+/* Returns true if `( )` directly follows the current token, and stores the positions of both parentheses. */
 static bool empty_parens(struct kl_lexer ahead, const char **open, const char **close) {
     struct kl_tok t;
     kl_sql__scan(&ahead, &t);
@@ -128,7 +129,7 @@ enum kl_rc kl_sql__plain_text(struct kl_slice stmt, struct kl_arena *arena, char
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         const char *open, *close;
-        memcpy(out, done, (size_t)(t.text.ptr - done)); /* blanks and comments before the token */
+        memcpy(out, done, (size_t)(t.text.ptr - done)); /* copy the whitespace and comments before the token */
         out += t.text.ptr - done;
         done = t.text.ptr + t.text.len;
         if (t.kind == KL_TOK_IDENT && t.text.ptr[0] == '`') {
@@ -149,7 +150,7 @@ enum kl_rc kl_sql__plain_text(struct kl_slice stmt, struct kl_arena *arena, char
         }
         dot = t.punct == '.';
     }
-    if (stmt.len > 0) { /* else it may be no text at all */
+    if (stmt.len > 0) { /* An empty statement may have a NULL pointer. */
         memcpy(out, done, (size_t)(stmt.ptr + stmt.len - done));
         out += stmt.ptr + stmt.len - done;
     }

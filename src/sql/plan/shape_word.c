@@ -1,7 +1,7 @@
-/* The words that matter to a shape. See shape.h. */
+/* The keywords that affect how a statement is fingerprinted. See fingerprint.h. */
 #include "sql/plan/shape.h"
 
-/* By first letter; a row ends with an empty word. */
+/* The keywords, indexed by their first letter. Each row ends with an empty entry. */
 static const struct {
     char text[18];
     uint8_t word;

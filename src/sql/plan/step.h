@@ -1,102 +1,115 @@
-/* Steps: a native SELECT that reads more than one table, as nested loops (docs/adr/065). exec/join.h runs them.
+/* Join steps, which describe a native SELECT over several tables as nested loops (docs/adr/065). exec/join.h executes
+ * them.
  *
- * A query (struct kl_select) has one step for each relation of its FROM, in the order in which they are read. Each step
- * fills its own stretch of the query's row, and sees the stretches before it. What a query names of the queries around
- * it is *given* to it: whoever runs it works these values out, and nodes of kind KL_EXPR_KIND_GIVEN read them. Like
- * parameters they need no row, so they may stand in paths, in LIMIT and beside aggregates.
+ * A query (struct kl_select) has one step for each relation in its FROM clause, in the order in which they are read.
+ * Each step fills its own range of slots in the query's row, and can read the slots of earlier steps. Values that a
+ * query references from enclosing queries are *outer parameters*: the code that runs the query evaluates them, and
+ * nodes of kind KL_EXPR_KIND_OUTER_PARAM read them. Like statement parameters, they need no row, so they may appear in
+ * access paths, in LIMIT and next to aggregates.
  *
- * A plan either has no steps and no subqueries, and then reads plan->table by plan->access; or plan->table is NULL,
- * and every table of every query in it is a step. plan->query is the same statement for DuckDB, which takes over when
- * the steps cost too much; a plan with groups has one too. NULL: there is no such way. */
+ * A plan without steps and subqueries reads plan->table by plan->access. In any other plan, plan->table is NULL and
+ * every table of every query is a step. plan->query is then the same statement planned for DuckDB, which takes over if
+ * the steps cost too much; it is NULL if no such fallback exists. A plan with groups also has this fallback. */
 #ifndef KL_SQL_PLAN_STEP_H
 #define KL_SQL_PLAN_STEP_H
 
 #include "sql/plan/plan.h"
 
-#define KL_PLAN_STEPS_MAX 128 /* of all queries of a plan, in all their orders; of its subqueries likewise */
+/* Maximum number of steps in a plan, over all queries and join orders. The same limit applies to its subqueries. */
+#define KL_PLAN_STEPS_MAX 128
 
-/* From which kl_access_path.score on a path has a list or range, equalities, one row. */
+/* The minimum kl_access_path.score of a path that uses a list or range, that uses equalities, and that finds one
+ * row. */
 enum { KL_SCORE_RANGE = 200, KL_SCORE_EQUAL = 400, KL_SCORE_UNIQUE = 900 };
 
-/* `own = outer`: a condition of a step, one side of which reads only its own row, and the other only outer values. */
+/* An equijoin condition `own = outer` of a step. `own` reads only the step's row, and `outer` reads only outer
+ * values. */
 struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
-/* VALUES and functions that give rows: the one row of a query, spread out to many. Column `width` is the number of the
- * row, from 1. */
+/* VALUES or a set-returning function. The step's query returns a single row, which is expanded into many. An extra
+ * column at index `width` holds the 1-based row number. */
 struct kl_step_list {
-    enum kl_list_kind {   /* what that one row has */
-        KL_LIST_CELLS,    /* all cells, row by row */
-        KL_LIST_ARRAYS,   /* an array for each column, as text */
-        KL_LIST_SERIES,   /* start, stop and step */
-        KL_LIST_ELEMENTS, /* a JSON array */
-        KL_LIST_MEMBERS,  /* a JSON object: its keys, and with a width of 2 their values */
+    enum kl_list_kind {   /* Describes the contents of the query's single row. */
+        KL_LIST_CELLS,    /* all cells of a VALUES list, row by row */
+        KL_LIST_ARRAYS,   /* one array per column, in text form */
+        KL_LIST_SERIES,   /* start, stop and step of a series */
+        KL_LIST_ELEMENTS, /* a JSON array, expanded into its elements */
+        KL_LIST_MEMBERS,  /* a JSON object, expanded into its keys and, if width is 2, their values */
     } kind;
     size_t width;
     const struct kl_type *types;
-    const struct kl_expr *next; /* SERIES: the value after row[0] */
+    const struct kl_expr *next; /* for KL_LIST_SERIES: computes the value that follows row[0] */
 };
 
-/* How the rows of a step's queries are put together. INTERSECT and EXCEPT have two, and all columns in order. */
+/* How the rows of a step's queries are combined. INTERSECT and EXCEPT have exactly two queries, and the step's slots
+ * are all of their columns in order. */
 enum kl_set_operation { KL_SET_UNION, KL_SET_INTERSECT, KL_SET_EXCEPT };
 
 struct kl_step {
-    struct kl_table *table;        /* NULL: its rows are those of `query` */
-    const struct kl_guard *guard;  /* of the table; NULL: the caller has every row */
-    const struct kl_select *query; /* LATERAL, a derived table, a view, an item of WITH */
-    const struct kl_expr **given;  /* what the query is given, over the row so far; none: it runs once a statement */
+    struct kl_table *table;        /* table to read, or NULL if the rows come from `query` */
+    const struct kl_guard *guard;  /* the table's policy filter, or NULL if the user may read every row */
+    const struct kl_select *query; /* a LATERAL subquery, derived table, view or WITH item */
+    /* The query's outer parameters, evaluated over the slots of earlier steps. Without any, the query runs once per
+     * statement. */
+    const struct kl_expr **given;
     size_t n_given;
-    const struct kl_select **more; /* further queries, with the same given values */
+    const struct kl_select **more; /* further queries to combine with `query`; they have the same outer parameters */
     size_t n_more;
     enum kl_set_operation operation;
-    bool is_distinct; /* a recursion, INTERSECT or EXCEPT without ALL */
-    /* WITH RECURSIVE: more[0] runs for each row of the step, its own too. That row is in the step's slots, which are
-     * all columns in order, and n_carried of the given values read it. */
+    bool is_distinct; /* set for a recursive query, INTERSECT or EXCEPT without ALL */
+    /* For WITH RECURSIVE, more[0] runs once for each row of the step, including the rows that it produces itself. That
+     * row is in the step's slots, which are all columns in order, and n_carried of the outer parameters read it. */
     bool is_recursive;
     size_t n_carried;
-    /* An item of WITH that runs once for all steps that name it: `query` is that of this step, which is in no query. */
+    /* Set for a WITH item that runs once for all steps that reference it. It points to a step that belongs to no query,
+     * holds the shared rows, and has the same `query`. */
     const struct kl_step *shared;
-    const struct kl_step_list *list; /* or NULL */
-    struct kl_slice name;            /* its alias, for EXPLAIN; may be empty */
-    /* row[first + i] is column slots[i] of the table, or output column slots[i] of the query. `on` sees only the first
-     * n_filter_slots of them. */
+    const struct kl_step_list *list; /* how to expand the query's row into a list, or NULL */
+    struct kl_slice name;            /* alias of the relation, for EXPLAIN; may be empty */
+    /* row[first + i] holds column slots[i] of the table or of the query's output. The `on` condition reads only the
+     * first n_filter_slots of these slots. */
     const int16_t *slots;
     size_t first, n_slots, n_filter_slots;
-    bool left;                    /* LEFT JOIN: if no row meets `on`, its slots are NULL, once */
-    bool is_anti;                 /* left: `filter` drops every match, so the first one settles it */
-    const struct kl_expr *on;     /* left: what ON says; else all that can be decided once this row is there */
-    const struct kl_expr *filter; /* left: what WHERE says that can be decided then, of a row of NULLs too */
-    /* Of a table. Its values may read row[0] .. row[first - 1]. */
+    bool left;    /* LEFT JOIN: if no row satisfies `on`, the step returns one row of NULLs */
+    bool is_anti; /* anti join: a LEFT JOIN whose `filter` rejects every match, so the first match ends the search */
+    /* For a LEFT JOIN, the ON condition. Otherwise, all conditions that can be evaluated once this step has a row. */
+    const struct kl_expr *on;
+    /* For a LEFT JOIN, the WHERE conditions that can be evaluated at this step. They also apply to the row of NULLs. */
+    const struct kl_expr *filter;
+    /* The access path of a table step. Its values may read row[0] to row[first - 1]. */
     const struct kl_access_path *path;
 
-    /* Set by kl_sql__add_step. A step that is asked often may be read once and kept (exec/kept.h). */
-    unsigned number;                /* among the plan's steps */
-    const struct kl_expr *fixed;    /* the conditions of `on` that are the same for all outer rows; NULL: none */
-    struct kl_access_path whole;    /* by those alone */
-    const struct kl_step_key *keys; /* by which kept rows are found */
+    /* kl_sql__add_step sets the remaining fields. A step that runs often may be read once and materialized
+     * (exec/materialized.h). */
+    unsigned number;                /* index in the plan's array of steps */
+    const struct kl_expr *fixed;    /* conditions of `on` that do not depend on the outer row, or NULL */
+    struct kl_access_path whole;    /* access path for the fixed conditions alone */
+    const struct kl_step_key *keys; /* equijoin keys by which materialized rows are looked up */
     size_t n_keys;
-    bool is_tied;  /* `on` has other conditions than the fixed ones */
-    bool may_keep; /* of a table: kept rows can stand in for its path */
+    bool is_tied;  /* whether `on` has conditions other than the fixed ones */
+    bool may_keep; /* for a table: whether materialized rows can replace its access path */
 };
 
-/* Of a step with a query: its rows are the same for all outer rows. */
+/* Returns true if the step's query returns the same rows for every outer row. */
 static inline bool kl_step_runs_once(const struct kl_step *s) { return s->n_given == s->n_carried; }
 
-/* A subquery in an expression. Its node (KL_EXPR_KIND_QUERY) has as arguments what the query is given, then the values
- * to the left of ANY or ALL. Without given values it runs once a statement. */
+/* A subquery in an expression. The arguments of its node (KL_EXPR_KIND_QUERY) are the query's outer parameters,
+ * followed by the values on the left side of ANY or ALL. A subquery without outer parameters runs once per
+ * statement. */
 struct kl_expr_query {
     enum kl_expr_query_kind {
         KL_QUERY_EXISTS,
-        KL_QUERY_VALUE, /* of its only row; NULL without one; more are an error */
-        KL_QUERY_ANY,   /* IN too */
+        KL_QUERY_VALUE, /* scalar subquery; NULL if it returns no row, and an error if it returns several */
+        KL_QUERY_ANY,   /* ANY or IN */
         KL_QUERY_ALL,
     } kind;
     const struct kl_select *select;
     size_t n_given, n_left;
-    const struct kl_expr *test; /* ANY, ALL: the comparison, over a row of the left values and then the query's */
-    bool is_set;                /* IN or <> ALL without given values, of types whose equal values hash alike */
-    unsigned number;            /* among the plan's */
+    const struct kl_expr *test; /* for ANY and ALL: the comparison, over the left values followed by a query row */
+    bool is_set;     /* can use a hash lookup: IN or <> ALL without outer parameters, over hash-compatible types */
+    unsigned number; /* index among the plan's subqueries */
 };
 
 #endif

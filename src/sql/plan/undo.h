@@ -1,22 +1,25 @@
-/* UNDO and SHOW CHANGE. Their plans name no table: the history says which are concerned (engine/undo/). */
+/* Plans for UNDO and SHOW CHANGE. They reference no table, because the history determines which tables are affected
+ * (engine/undo/). */
 #ifndef KL_SQL_PLAN_UNDO_H
 #define KL_SQL_PLAN_UNDO_H
 
 #include "sql/plan/plan.h"
 
 struct kl_plan_undo {
-    int64_t change;        /* 0: ALL BY TOKEN */
-    struct kl_slice token; /* its name or id */
-    int64_t since_us;      /* 0: all that the history has */
+    int64_t change;        /* ID of the change, or 0 for UNDO ALL BY TOKEN */
+    struct kl_slice token; /* name or ID of the token */
+    int64_t since_us;      /* earliest time of the changes to undo, or 0 for the entire history */
 };
 
-/* The rules for one table of a change. */
+/* The constraints and policies that apply to one table when a change is undone. */
 struct kl_undo_rules {
-    /* One reference. It has the CHECK constraints, and the guards of UPDATE and INSERT where these have them. */
+    /* An owned reference to a plan that holds the CHECK constraints and, in their usual fields, the policy filters for
+     * UPDATE and INSERT. */
     struct kl_plan *plan;
-    const struct kl_guard *read_guard, *delete_guard; /* NULL: the caller is not guarded */
+    const struct kl_guard *read_guard, *delete_guard; /* NULL if policies do not apply to the calling user */
 };
-/* KL_E_PERMISSION_DENIED: the caller may not read the table. writes: or may not write to it. */
+/* Binds the undo rules for a table. Returns KL_E_PERMISSION_DENIED if the user may not read the table, or if `writes`
+ * is set and the user may not write to it. */
 enum kl_rc kl_sql_bind_undo_rules(
     const struct kl_sql_ctx *ctx, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err);
 
