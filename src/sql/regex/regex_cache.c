@@ -1,11 +1,11 @@
-/* Compiled patterns: each thread keeps the few that it used last. */
+/* A per-thread cache of compiled patterns, with least-recently-used eviction. */
 #include "sql/regex/regex.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 
 #define KEPT_PATTERNS 16
-#define KEPT_BYTES (2u << 20) /* beside the one used last */
+#define KEPT_BYTES (2u << 20) /* limit on the cache size, not counting the most recently compiled pattern */
 
 struct kept_pattern {
     char *text;
@@ -37,7 +37,8 @@ static void drop_patterns(void *p) {
     free(all);
 }
 
-/* Before another pattern comes: those used last stay, as far as there is room. */
+/* Evicts the least recently used patterns until the cache is within CACHE_BYTES. Called before a new pattern is
+ * added. */
 static void make_room(struct kept_patterns *all) {
     for (;;) {
         struct kept_pattern *oldest = NULL;

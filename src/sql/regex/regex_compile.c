@@ -1,8 +1,8 @@
-/* From the tree of a regular expression to instructions. What is repeated m times is there m times, what is
- * referred to is there again.
+/* Compiles the tree of a regular expression into instructions. A subexpression that is repeated m times is emitted m
+ * times, and a back reference is emitted as another copy of its group.
  *
- * Parts that emit nothing can be repeated without end in a short pattern, so the work has a limit apart from that of
- * the instructions. */
+ * A short pattern can repeat subexpressions that emit no instructions an enormous number of times, so the number of
+ * visited nodes has its own limit in addition to the limit on instructions. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
@@ -13,7 +13,7 @@
 
 struct making {
     struct kl_regex *re;
-    uint32_t parts; /* made so far */
+    uint32_t parts; /* number of nodes visited so far, counting each copy */
     bool failed;
 };
 
@@ -32,7 +32,8 @@ static uint32_t here(const struct making *m) { return (uint32_t)m->re->n_instrs;
 
 static void make(struct making *m, uint32_t node, bool keep);
 
-/* Each branch ends with a jump behind them all; the jumps are chained until that place is known. */
+/* Compiles an alternation. Each branch but the last ends with a jump past all branches. The jumps are linked in a list
+ * and patched once their target is known. */
 static void make_branches(struct making *m, uint32_t node, bool keep) {
     struct kl_regex *re = m->re;
     uint32_t chain = 0;
@@ -52,6 +53,8 @@ static void make_branches(struct making *m, uint32_t node, bool keep) {
     }
 }
 
+/* Compiles a repetition as `min` required copies, followed by a loop if it is unbounded, or by optional copies up to
+ * `max`. */
 static void make_repeat(struct making *m, uint32_t node, bool keep) {
     struct kl_regex *re = m->re;
     uint32_t x = re->nodes[node].child, min = re->nodes[node].min, max = re->nodes[node].max;
@@ -60,7 +63,7 @@ static void make_repeat(struct making *m, uint32_t node, bool keep) {
         last = here(m);
         make(m, x, keep);
         if (here(m) == last) {
-            return; /* it is always empty: once is as good as often */
+            return; /* the operand emits no instructions, so further copies change nothing */
         }
     }
     if (max == KL_REGEX_NO_MAX && min > 0) {
@@ -78,7 +81,7 @@ static void make_repeat(struct making *m, uint32_t node, bool keep) {
     for (uint32_t i = min; i < max && !m->failed; i++, keep = false) {
         uint32_t split = emit(m, KL_REGEX__OP_SPLIT, 0, here(m) + 1);
         re->instrs[split].b = chain;
-        chain = split + 1; /* so that 0 ends it */
+        chain = split + 1; /* offset by one, so that 0 can terminate the list */
         make(m, x, keep);
         if (here(m) == split + 1) {
             break;
@@ -91,7 +94,8 @@ static void make_repeat(struct making *m, uint32_t node, bool keep) {
     }
 }
 
-/* keep: this copy is the one that the nodes inside own, to look for captures in. */
+/* Emits the instructions for a node and its subtree. If `record` is set, each node stores the instruction range of this
+ * copy, which is later run to locate capture groups. */
 static void make(struct making *m, uint32_t node, bool keep) {
     struct kl_regex *re = m->re;
     struct kl_regex__node saved = re->nodes[node];
@@ -138,9 +142,10 @@ static void make(struct making *m, uint32_t node, bool keep) {
     }
 }
 
-/* ---- what a match can begin with ---- */
+/* ---- possible first bytes of a match ---- */
 
-/* Follows every way that reads no character; a condition on the way may hold. */
+/* Computes re->first and re->maybe_empty by following every path from the start that consumes no character. Assertions
+ * and lookarounds are assumed to succeed. */
 static void find_first(struct kl_regex *re) {
     size_t n = re->n_instrs + 1, depth = 0;
     uint32_t *stack = kl_xcalloc(n, sizeof(*stack));
@@ -176,7 +181,7 @@ static void find_first(struct kl_regex *re) {
             }
         }
     }
-    for (unsigned c = 0; c < 256; c++) { /* any character past 127 may be in a set */
+    for (unsigned c = 0; c < 256; c++) { /* assume that any non-ASCII character can start a match */
         re->first[c] = c >= 128 || ascii[c >> 6] >> (c & 63) & 1;
     }
     free(stack);

@@ -1,8 +1,8 @@
-/* Shared by regex_parse.c, regex_set.c and regex_match.c: a compiled pattern.
+/* The representation of a compiled pattern, shared by the regex_*.c files.
  *
- * A tree of nodes says what the pattern means, a list of instructions runs it. A node owns the
- * instructions [start, end): who stands at `end` has matched it. So any part of the pattern can be run
- * alone, which is how captures are found. */
+ * A tree of nodes describes the structure of the pattern, and a list of instructions executes it. Each node corresponds
+ * to the instructions [start, end), and has matched when execution reaches `end`. Any subexpression can therefore be
+ * run separately, which is how capture groups are located. */
 #ifndef KL_SQL_REGEX_REGEX_INTERNAL_H
 #define KL_SQL_REGEX_REGEX_INTERNAL_H
 
@@ -12,12 +12,16 @@
 
 enum kl_regex__kind {
     KL_REGEX__RE_EMPTY,
-    KL_REGEX__RE_SET,     /* arg: which */
-    KL_REGEX__RE_ASSERT,  /* arg: enum kl_regex__assert */
-    KL_REGEX__RE_LOOK,    /* arg: enum kl_regex__look */
-    KL_REGEX__RE_BACKREF, /* arg: capture; its child is that group, which any match of it looks like */
-    KL_REGEX__RE_GROUP,   /* arg: capture */
-    KL_REGEX__RE_CAT,     /* children are units: what takes its share of the text as a whole */
+    KL_REGEX__RE_SET,    /* a character set; arg is its index in `sets` */
+    KL_REGEX__RE_ASSERT, /* an anchor or word boundary; arg is an enum kl_regex__assert */
+    KL_REGEX__RE_LOOK,   /* a lookahead or lookbehind; arg has the bits of enum kl_regex__look */
+    /* A back reference; arg is the group number. The child is the referenced group, whose pattern approximates the
+     * reference in the automaton. */
+    KL_REGEX__RE_BACKREF,
+    KL_REGEX__RE_GROUP, /* a capture group; arg is the group number */
+    /* A concatenation. Its children are "units": parts of a branch that are each assigned one span of the input when
+     * capture groups are located. */
+    KL_REGEX__RE_CAT,
     KL_REGEX__RE_ALT,
     KL_REGEX__RE_REPEAT,
 };
@@ -37,32 +41,34 @@ enum kl_regex__prefers { KL_REGEX__PREFERS_NONE, KL_REGEX__PREFERS_LONG, KL_REGE
 struct kl_regex__node {
     uint8_t kind;
     uint8_t prefers;
-    bool captures; /* it has groups inside */
-    bool refers;   /* it has back references inside */
-    bool mixed;    /* it has units of both preferences */
+    bool captures; /* true if the subtree contains capture groups */
+    bool refers;   /* true if the subtree contains back references */
+    bool mixed;    /* true if the subtree contains both greedy and non-greedy parts */
     uint32_t arg;
-    uint32_t min, max;          /* REPEAT */
-    uint32_t child, sibling;    /* 0: none */
-    uint32_t start, end;        /* instructions */
-    uint32_t group, end_groups; /* captures inside */
+    uint32_t min, max;          /* repetition bounds of a REPEAT node */
+    uint32_t child, sibling;    /* indexes of the first child and the next sibling, or 0 if there is none */
+    uint32_t start, end;        /* half-open range of the node's instructions */
+    uint32_t group, end_groups; /* half-open range of the 0-based capture groups in the subtree */
 };
 
 enum kl_regex__op { KL_REGEX__OP_SET, KL_REGEX__OP_SPLIT, KL_REGEX__OP_JUMP, KL_REGEX__OP_ASSERT, KL_REGEX__OP_LOOK };
 struct kl_regex__instr {
     uint8_t op, arg;
-    uint32_t a, b; /* SET: a; SPLIT: both ways; JUMP: a; LOOK: its part begins behind it, ends at b */
+    /* Operands. SET: `a` is the index of the set. SPLIT: `a` and `b` are the two targets. JUMP: `a` is the target.
+     * LOOK: the subexpression starts at the next instruction and ends at `b`. */
+    uint32_t a, b;
 };
 
 struct kl_regex__range {
     uint32_t from, to;
 };
-/* Characters: those below 128 as bits, which say everything about them. The others by ranges, in order and apart from
- * each other, and by classes. */
+/* A character set. The bitmap `ascii` fully determines membership for code points below 128. Other code points are
+ * tested against sorted, disjoint ranges and against character classes. */
 struct kl_regex__set {
     uint64_t ascii[2];
     uint32_t first_range, n_ranges;
-    uint16_t classes, not_classes; /* bits of regex_set.c */
-    uint16_t cost;                 /* steps to look for a character past 127 */
+    uint16_t classes, not_classes; /* bitmasks of included and complemented classes; see regex_set.c */
+    uint16_t cost;                 /* steps charged for testing a non-ASCII character */
     bool negated, fold;
 };
 
@@ -70,18 +76,18 @@ struct kl_regex__thread {
     uint32_t pc;
     size_t start;
 };
-/* Working memory of one run; runs for look-around are inside others, and have their own. */
+/* Working memory for one run of the automaton. A lookaround runs nested inside another run, and has its own. */
 struct kl_regex__work {
     struct kl_regex__work *next;
     struct kl_regex__thread *now, *then;
-    uint64_t *seen; /* by instruction: at which turn */
+    uint64_t *seen; /* for each instruction, the generation in which it was last visited */
     uint32_t *stack;
     uint64_t turn;
 };
 
 struct kl_regex {
     unsigned flags, n_captures;
-    uint32_t cost; /* steps that compiling it took */
+    uint32_t cost; /* steps charged for compiling the pattern */
     uint32_t root;
     struct kl_regex__node *nodes;
     size_t n_nodes, cap_nodes;
@@ -91,30 +97,37 @@ struct kl_regex {
     size_t n_sets, cap_sets;
     struct kl_regex__range *ranges;
     size_t n_ranges, cap_ranges;
-    uint16_t known_classes; /* those of them that class_ascii tells */
+    uint16_t known_classes; /* bitmask of the classes whose entry in class_ascii has been computed */
     uint64_t class_ascii[16][2];
-    bool first[256];  /* bytes that a match can begin with */
-    bool maybe_empty; /* `first` says nothing */
-    bool at_start;    /* it matches at the start of the text or nowhere */
+    bool first[256];  /* true for each byte that a match can start with */
+    bool maybe_empty; /* true if the pattern may match the empty string, so `first` cannot be used */
+    bool at_start;    /* true if the pattern can match only at the start of the input */
     struct kl_regex__work *work;
 };
 
 /* ---- regex_set.c ---- */
-/* "alpha" and the like, or "word"; 0: unknown. */
+/* Returns the bit for a class name such as "alpha" or "word", or 0 if the name is unknown. */
 uint16_t kl_regex__class(struct kl_slice name);
-/* The set is the last one, and complete: its ranges are put in order, its bits are computed. */
+/* Finishes the most recently added set: sorts and merges its ranges, and computes its ASCII bitmap and cost.
+ * `no_newline` removes the newline character from the set. */
 void kl_regex__set_finish(struct kl_regex *re, struct kl_regex__set *s, bool no_newline);
+/* Returns true if the set contains a non-ASCII code point, by testing its ranges and classes. */
 bool kl_regex__set_slow(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code);
+/* Returns true if the set contains the code point. */
 static inline bool kl_regex__set_has(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code) {
     return code < 128 ? s->ascii[code >> 6] >> (code & 63) & 1 : kl_regex__set_slow(re, s, code);
 }
+
+/* Returns true if the code point is a word character: a letter, a digit or an underscore. */
 bool kl_regex__is_word(uint32_t code);
 
 /* ---- regex_match.c ---- */
+/* Returns the size in bytes of the working memory for one run of the pattern. */
 size_t kl_regex__work_size(const struct kl_regex *re);
 
 /* ---- regex_compile.c ---- */
-/* The tree becomes instructions. false: too many, or too much work. */
+/* Generates the instructions for the parsed tree. Returns false if the limit on instructions or on compilation work is
+ * exceeded. */
 bool kl_regex__compile(struct kl_regex *re);
 
 #endif

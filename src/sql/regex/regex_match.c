@@ -1,43 +1,44 @@
-/* Running a regular expression.
+/* Executes a compiled regular expression.
  *
- * All ways through the automaton are followed at once, one character after another. A way that began
- * earlier in the text comes first, and where two meet only the earlier one goes on: so the first match
- * is found in one pass. Each match knows only where it starts and ends.
+ * All paths through the automaton ("threads") are simulated in parallel, one character at a time. A thread that started
+ * earlier in the input has priority, and if two threads reach the same instruction, only the earlier one continues. The
+ * leftmost match is therefore found in one pass, which yields only its start and end.
  *
- * Captures come after that, from the tree: each unit of a branch takes the longest (or shortest) share
- * of the text with which the rest still matches. Back references are taken for anything that looks like
- * their group first, and compared here; a match that fails so is looked for again, shorter or longer. */
+ * Capture groups are resolved afterwards, using the tree. Each unit of a branch gets the longest (or shortest) span for
+ * which the rest of the branch still matches. The automaton accepts for a back reference any text that matches the
+ * pattern of its group, and the actual comparison happens in this second phase. If it fails, the search is retried with
+ * a shorter or longer match. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
 
 #define CHARGE_EVERY 4096
-#define RUN_COST 5       /* to begin and end one */
-#define WORD_COST 4      /* to see whether two characters belong to words */
-#define SMALL_WORK 16384 /* bytes */
+#define RUN_COST 5       /* steps charged for starting and ending one run of the automaton */
+#define WORD_COST 4      /* steps charged for testing a word boundary */
+#define SMALL_WORK 16384 /* size in bytes up to which spare working memory is retained after a search */
 
 struct matching {
     struct kl_regex *re;
     struct kl_steps *budget;
     struct kl_slice text;
-    struct kl_regex_span *groups; /* by capture */
-    uint64_t steps;               /* not charged yet */
-    enum kl_rc rc;                /* past the budget: everything ends */
+    struct kl_regex_span *groups; /* span of each capture group; group 1 has index 0 */
+    uint64_t steps;               /* steps not yet charged to the budget */
+    enum kl_rc rc;                /* set when the budget is exhausted, which stops all matching */
     struct kl_err *err;
 };
 
-/* A run of instructions [pc, end) over the text from `from` on. */
+/* One run of the instructions [pc, end) over the input, starting at byte offset `from`. */
 struct run {
     struct matching *m;
     struct kl_regex__work *w;
     uint32_t pc, end;
     size_t from;
-    size_t least, most; /* where it may end */
-    bool floats;        /* it may start anywhere behind `from` */
+    size_t least, most; /* inclusive range of offsets at which the match may end */
+    bool floats;        /* true if the match may start anywhere at or after `from` */
     bool shortest;
     bool found;
-    size_t at, upto; /* what was found */
-    size_t n;        /* ways in w->then */
+    size_t at, upto; /* start and end offsets of the best match found so far */
+    size_t n;        /* number of threads in w->pending */
 };
 
 /* ---- working memory ---- */
@@ -56,6 +57,8 @@ static bool charge(struct matching *m, uint64_t steps) {
     return m->rc == KL_OK;
 }
 
+/* Returns working memory from the pattern's free list, or allocates it if the list is empty. The caller returns it with
+ * release_work. */
 static struct kl_regex__work *take_work(struct matching *m) {
     struct kl_regex *re = m->re;
     struct kl_regex__work *w = re->work;
@@ -79,7 +82,7 @@ static void give_work(struct kl_regex *re, struct kl_regex__work *w) {
     re->work = w;
 }
 
-/* After a search one is enough, where they are large. */
+/* Frees all but one block of working memory after a search, unless the blocks are small. */
 static void free_most_work(struct kl_regex *re) {
     while (re->work && re->work->next && kl_regex__work_size(re) > SMALL_WORK) {
         struct kl_regex__work *w = re->work;
@@ -88,7 +91,7 @@ static void free_most_work(struct kl_regex *re) {
     }
 }
 
-/* ---- conditions ---- */
+/* ---- assertions and lookaround ---- */
 
 static size_t char_before(struct kl_slice text, size_t at) {
     for (at--; at > 0 && ((unsigned char)text.ptr[at] & 0xC0) == 0x80; at--) {
@@ -101,6 +104,7 @@ static bool word_at(struct kl_slice text, size_t at) {
     return at < text.len && kl_utf8_char(kl_slice_from(text, at), &code) && kl_regex__is_word(code);
 }
 
+/* Returns true if an anchor or word boundary (an enum kl_regex__assert) holds at byte offset `at`. */
 static bool holds(const struct matching *m, unsigned what, size_t at) {
     struct kl_slice text = m->text;
     switch (what) {
@@ -139,7 +143,7 @@ static bool looks(struct matching *m, uint32_t pc, size_t at) {
     return r.found != (bool)(in->arg & KL_REGEX__LOOK_NOT);
 }
 
-/* ---- following the ways ---- */
+/* ---- simulating the automaton ---- */
 
 static void arrive(struct run *r, size_t start, size_t at) {
     if (at < r->least || at > r->most || (r->found && start > r->at) || (r->found && start == r->at && r->shortest)) {
@@ -157,7 +161,8 @@ static void go(struct run *r, uint32_t pc, size_t *depth) {
     }
 }
 
-/* A way comes to an instruction: on to all that wait for a character. */
+/* Adds a thread at instruction `pc`. Follows all transitions that consume no input, queues each reached instruction
+ * that needs a character, and records a match if the end is reached. */
 static void add_way(struct run *r, uint32_t pc, size_t start, size_t at) {
     size_t depth = 0, visited = 0;
     go(r, pc, &depth);
@@ -195,14 +200,15 @@ static void add_way(struct run *r, uint32_t pc, size_t start, size_t at) {
     charge(r->m, visited);
 }
 
-/* Every way that the character leads on. */
+/* Advances each of the n current threads whose set contains the character `code`. `to` is the offset after that
+ * character. */
 static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     const struct kl_regex *re = r->m->re;
-    uint64_t looks = 0; /* in sets, for what is past their bits */
+    uint64_t looks = 0; /* steps to charge for set lookups of non-ASCII characters */
     for (size_t i = 0; i < n; i++) {
         struct kl_regex__thread *t = &r->w->now[i];
         if (r->found && (t->start > r->at || (t->start == r->at && r->shortest))) {
-            break; /* they are in order: no better match can come of these */
+            break; /* threads are sorted by start offset, so the rest cannot yield a better match */
         }
         const struct kl_regex__set *s = &re->sets[re->instrs[t->pc].a];
         looks += code < 128 ? 0 : s->cost;
@@ -213,7 +219,8 @@ static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     charge(r->m, looks);
 }
 
-/* The next place where a match of the whole pattern can begin. */
+/* Returns the next offset at which a match can start, judging by its first byte. Skips input only if the run covers the
+ * whole pattern. */
 static size_t skip(const struct run *r, size_t at) {
     const struct kl_regex *re = r->m->re;
     if (re->maybe_empty || r->pc != 0 || r->end != re->n_instrs) {
@@ -225,6 +232,7 @@ static size_t skip(const struct run *r, size_t at) {
     return at;
 }
 
+/* Runs the automaton as `r` describes. Sets r->found, and if there is a match, stores its span in `r`. */
 static void run_over(struct run *r) {
     struct matching *m = r->m;
     struct kl_regex__work *w = r->w = take_work(m);
@@ -237,7 +245,7 @@ static void run_over(struct run *r) {
         if (starts && r->n == 0 && r->floats) {
             size_t to = skip(r, at);
             charge(m, (to - at) / 16);
-            w->turn += to != at; /* conditions may hold there that did not here */
+            w->turn += to != at; /* an assertion that failed at the old offset may hold at the new one */
             at = to;
         }
         if (starts) {
@@ -264,7 +272,8 @@ static void run_over(struct run *r) {
 
 /* ---- captures ---- */
 
-/* Where [pc, end) that starts at `from` can end: the longest or shortest of [least, most]. */
+/* Runs the instructions [pc, end) from offset `from`, and stores in *ret the last offset in [min_end, max_end] at which
+ * they can end, or the first if `shortest` is set. Returns false if there is none. */
 static bool share(
     struct matching *m, uint32_t pc, uint32_t end, size_t from, size_t least, size_t most, bool shortest, size_t *ret) {
     struct run r = {.m = m, .pc = pc, .end = end, .from = from, .least = least, .most = most, .shortest = shortest};
@@ -289,7 +298,8 @@ static void forget(struct matching *m, const struct kl_regex__node *n) {
     }
 }
 
-/* Units from `unit` on, up to instruction `end`, are [from, to). */
+/* Divides the span [from, to) among `unit` and its following siblings, whose instructions end at `end`, and resolves
+ * their capture groups. Returns false if no division matches. */
 static bool settle_units(struct matching *m, uint32_t unit, uint32_t end, size_t from, size_t to) {
     const struct kl_regex__node *n = &m->re->nodes[unit];
     bool shortest = n->prefers == KL_REGEX__PREFERS_SHORT;
@@ -313,15 +323,19 @@ static bool settle_units(struct matching *m, uint32_t unit, uint32_t end, size_t
     return false;
 }
 
-/* Rounds of a repeated part: ends[i] is where round i ended. */
+/* The iterations of a repeated subexpression. ends[i] is the offset at which iteration i ended, and ends[0] is the
+ * start. */
 struct rounds {
     size_t *ends, cap, n;
 };
 
+/* Divides the input up to `to` into non-empty iterations of a repetition, backtracking as needed, and resolves the
+ * capture groups of the last iteration. Returns false if no division matches. */
 static bool settle_rounds(struct matching *m, const struct kl_regex__node *n, size_t to, struct rounds *r) {
     const struct kl_regex__node *x = &m->re->nodes[n->child];
     bool shortest = x->prefers == KL_REGEX__PREFERS_SHORT;
-    size_t bound = shortest ? r->ends[0] + 1 : to; /* of the next round's end */
+    /* limit for the end of the next iteration: minimum if non-greedy, otherwise maximum */
+    size_t bound = shortest ? r->ends[0] + 1 : to;
     while (m->rc == KL_OK) {
         size_t at = r->ends[r->n], end = 0;
         bool more = r->n < n->max && at < to &&
@@ -337,7 +351,7 @@ static bool settle_rounds(struct matching *m, const struct kl_regex__node *n, si
             bound = shortest ? end + 1 : to;
             continue;
         }
-        if (end > at) { /* it looked right, but a reference inside differs */
+        if (end > at) { /* the automaton accepted this iteration, but a back reference in it does not match */
             bound = shortest ? end + 1 : end - 1;
             continue;
         }
@@ -354,7 +368,7 @@ static bool settle_repeat(struct matching *m, const struct kl_regex__node *n, si
     const struct kl_regex__node *x = &m->re->nodes[n->child];
     struct rounds r = {0};
     forget(m, n);
-    if (from == to) { /* one round rather than none, where it may be empty and is not lazy */
+    if (from == to) { /* For an empty span, prefer one empty iteration to none, unless the operand is non-greedy. */
         bool none = n->min == 0 && x->prefers == KL_REGEX__PREFERS_SHORT;
         return !none && fits(m, x->start, x->end, from, to) ? settle(m, n->child, from, to) : n->min == 0;
     }
@@ -365,6 +379,8 @@ static bool settle_repeat(struct matching *m, const struct kl_regex__node *n, si
     return ok;
 }
 
+/* Returns true if the span [from, to) equals the text of the referenced group, ignoring case with KL_REGEX_FOLD.
+ * Returns false if the group has not matched. */
 static bool settle_backref(struct matching *m, const struct kl_regex__node *n, size_t from, size_t to) {
     const struct kl_regex_span *g = &m->groups[n->arg - 1];
     struct kl_slice is = kl_slice(m->text.ptr + from, to - from);
@@ -387,7 +403,8 @@ static bool settle_backref(struct matching *m, const struct kl_regex__node *n, s
     return is.len == was.len;
 }
 
-/* The node matches [from, to), as far as the automaton can tell: which captures does that make? */
+/* Resolves the capture groups of a node for which the automaton has accepted the span [from, to). Returns false if the
+ * span does not match after back references are compared. */
 static bool settle(struct matching *m, uint32_t node, size_t from, size_t to) {
     const struct kl_regex__node *n = &m->re->nodes[node];
     if (!n->captures && !n->refers) {
@@ -420,7 +437,8 @@ static bool settle(struct matching *m, uint32_t node, size_t from, size_t to) {
 
 /* ---- searching ---- */
 
-/* A pattern with back references: each place, each end that looks right, in order of preference. */
+/* Searches for a pattern that has back references. Tries each start offset, and each end that the automaton accepts in
+ * order of preference, until the back references also match. */
 static bool search_references(struct matching *m, struct run *whole) {
     const struct kl_regex__node *root = &m->re->nodes[m->re->root];
     while (whole->found) {

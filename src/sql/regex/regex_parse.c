@@ -1,28 +1,29 @@
-/* PostgreSQL's advanced regular expressions: from their text to a tree (regex_internal.h).
+/* Parses PostgreSQL's advanced regular expressions into a tree (see regex_internal.h).
  *
- * What matters later is settled here. Each quantified part prefers long or short matches; a branch
- * prefers what its first such part does, several branches prefer long ones. A branch is cut into units:
- * a part with captures or back references is one, and so is a run of others as long as their
- * preferences agree. x{m,n} with captures in x is x{m-1,n-1} without them, and then x: only the last
- * round is remembered. */
+ * The parser also prepares the tree for resolving capture groups. Each quantified part prefers either long or short
+ * matches. A branch has the preference of its first such part, and an alternation prefers long matches. A branch is
+ * divided into units: a part with capture groups or back references is one unit, and so is a run of other parts whose
+ * preferences agree. If x has capture groups, x{m,n} is rewritten as x{m-1,n-1} without captures, followed by x,
+ * because only the last iteration is captured. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
 
 #define MAX_PATTERN 65536
 #define MAX_DEPTH 200
-#define MAX_LOOKING 8 /* a search has working memory for each */
+#define MAX_LOOKING 8 /* limit on nested lookarounds; each level needs its own working memory */
 #define MAX_REPEAT 255
-#define MAX_UNITS 2000 /* where captures are looked for: one is settled inside the other */
+/* limit on units in branches with captures or back references; resolving them recurses per unit */
+#define MAX_UNITS 2000
 #define COST_OF_BYTE 6
 
 struct parsing {
     struct kl_regex *re;
     struct kl_slice in;
     size_t at;
-    unsigned flags, depth, looking;             /* looking: inside how many look-arounds */
-    size_t units;                               /* of branches with captures or references */
-    uint32_t groups[KL_REGEX_MAX_CAPTURES + 1]; /* nodes of closed groups */
+    unsigned flags, depth, looking; /* lookaround_depth is the number of enclosing lookarounds */
+    size_t units;                   /* total number of units in branches with capture groups or back references */
+    uint32_t groups[KL_REGEX_MAX_CAPTURES + 1]; /* node of each capture group, or 0 until the group is closed */
     struct kl_err *err;
 };
 
@@ -71,7 +72,7 @@ static uint32_t add_parent(struct kl_regex *re, enum kl_regex__kind kind, uint32
     return node;
 }
 
-/* Units of a branch, or branches of an alternation. */
+/* A list of sibling nodes: the units of a branch, or the branches of an alternation. */
 struct list {
     uint32_t first, last;
     size_t n;
@@ -86,6 +87,8 @@ static void append(struct kl_regex *re, struct list *l, uint32_t node) {
     l->last = node;
 }
 
+/* Returns a node for the list: an empty node, the only element, or a new concatenation or alternation (`kind`) that
+ * inherits the properties of its children. */
 static uint32_t close_list(struct kl_regex *re, enum kl_regex__kind kind, const struct list *l) {
     if (l->n < 2) {
         return l->n ? l->first : add_node(re, KL_REGEX__RE_EMPTY, 0);
@@ -148,7 +151,8 @@ static enum kl_rc hex_digits(struct parsing *p, size_t least, size_t most, uint3
     return n < least || *ret > 0x10FFFF ? invalid(p, "invalid escape \\ sequence") : KL_OK;
 }
 
-/* Behind a backslash; KL_E_NOT_FOUND: it stands for no character. */
+/* Parses the escape after a backslash as a single character. Returns KL_E_NOT_FOUND if the escape does not denote a
+ * character. */
 static enum kl_rc char_escape(struct parsing *p, uint32_t *ret) {
     char c = peek(p, 0);
     static const char letters[] = "abefnrtvB", codes[] = "\a\b\033\f\n\r\t\v\\";
@@ -192,7 +196,8 @@ static enum kl_rc char_escape(struct parsing *p, uint32_t *ret) {
     return KL_OK;
 }
 
-/* \d \s \w and their opposites; false: none of them. */
+/* Adds the class for the escape letter d, s or w to the set, or its complement for D, S or W. Returns false for any
+ * other character. */
 static bool class_escape(char c, struct kl_regex__set *s) {
     const char *name = (c | 32) == 'd' ? "digit" : (c | 32) == 's' ? "space" : "word";
     if (!c || !strchr("dswDSW", c)) {
@@ -204,7 +209,8 @@ static bool class_escape(char c, struct kl_regex__set *s) {
     return true;
 }
 
-/* \1 .. \99, as far as there are so many groups; else up to three octal digits. */
+/* Parses a back reference from \1 to \99. A number with several digits that exceeds the number of groups so far is
+ * instead parsed as a character of up to three octal digits. */
 static enum kl_rc back_reference(struct parsing *p, uint32_t *ret) {
     uint32_t n = 0, octal = 0;
     size_t start = p->at, digits = 0;
@@ -227,6 +233,8 @@ static enum kl_rc back_reference(struct parsing *p, uint32_t *ret) {
     return KL_OK;
 }
 
+/* Parses a backslash escape outside brackets: an assertion, a back reference, a class or a character. Sets
+ * *ret_constraint for an assertion. */
 static enum kl_rc parse_escape(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
     static const char edges[] = "AZmMyY";
     static const uint8_t asserts[] = {KL_REGEX__AT_START, KL_REGEX__AT_END, KL_REGEX__AT_WORD_START,
@@ -262,9 +270,10 @@ static enum kl_rc parse_escape(struct parsing *p, uint32_t *ret, bool *ret_const
     return KL_OK;
 }
 
-/* ---- [..] ---- */
+/* ---- bracket expressions ---- */
 
-/* [:alpha:], [=a=] and [.a.]; *ret is a character, or stays when it is a class. */
+/* Parses [:alpha:], [=a=] or [.a.]. A class is added to the set and reported in *ret_class. Otherwise the character is
+ * stored in *ret. */
 static enum kl_rc bracket_name(struct parsing *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
     char kind = peek(p, 1);
     size_t start = p->at + 2, end = start;
@@ -288,7 +297,8 @@ static enum kl_rc bracket_name(struct parsing *p, struct kl_regex__set *s, uint3
     return kl_utf8_char(name, ret) == name.len && name.len ? KL_OK : invalid(p, "invalid collating element");
 }
 
-/* One end of a range, or a class. */
+/* Parses one item of a bracket expression: either a character, which is stored in *ret and may be a range endpoint, or
+ * a class, which is added to the set. */
 static enum kl_rc bracket_item(struct parsing *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
     char c = peek(p, 0), after = peek(p, 1);
     *ret_class = false;
@@ -309,6 +319,7 @@ static enum kl_rc bracket_item(struct parsing *p, struct kl_regex__set *s, uint3
     return rc == KL_E_NOT_FOUND ? invalid(p, "invalid escape \\ sequence") : rc;
 }
 
+/* Adds the characters, ranges and classes of a bracket expression to the set, and consumes the closing bracket. */
 static enum kl_rc fill_brackets(struct parsing *p, struct kl_regex__set *s) {
     for (bool first = true; first || peek(p, 0) != ']'; first = false) {
         uint32_t from, to;
@@ -338,6 +349,7 @@ static enum kl_rc fill_brackets(struct parsing *p, struct kl_regex__set *s) {
     return KL_OK;
 }
 
+/* Parses a bracket expression, or one of the word boundaries [[:<:]] and [[:>:]], for which it sets *ret_constraint. */
 static enum kl_rc parse_brackets(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
     struct kl_slice rest = kl_slice_from(p->in, p->at);
     bool opens = kl_slice_starts_with(rest, KL_S("[[:<:]]"));
@@ -387,6 +399,7 @@ static enum kl_rc parse_look(struct parsing *p, unsigned how, uint32_t *ret) {
     return KL_OK;
 }
 
+/* Parses a capture group after its opening parenthesis, and assigns the next group number to it. */
 static enum kl_rc parse_capture(struct parsing *p, uint32_t *ret) {
     struct kl_regex *re = p->re;
     uint32_t inside, number = re->n_captures + 1;
@@ -404,6 +417,8 @@ static enum kl_rc parse_capture(struct parsing *p, uint32_t *ret) {
     return KL_OK;
 }
 
+/* Parses a parenthesized expression: a lookaround, a non-capturing group or a capture group. Groups inside a lookaround
+ * do not capture. */
 static enum kl_rc parse_group(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
     static const struct {
         const char *text;
@@ -429,7 +444,8 @@ static enum kl_rc parse_group(struct parsing *p, uint32_t *ret, bool *ret_constr
     return parse_inside(p, ret);
 }
 
-/* *ret_constraint: it matches no character and takes no quantifier. */
+/* Parses one atom. Sets *ret_constraint if the atom is an assertion or lookaround, which consumes no input and cannot
+ * have a quantifier. */
 static enum kl_rc parse_atom(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
     char c = peek(p, 0);
     *ret_constraint = c == '^' || c == '$';
@@ -477,7 +493,7 @@ static uint32_t read_count(struct parsing *p) {
     return n;
 }
 
-/* {m}, {m,}, {m,n}; *ret_fixed: {m}, which prefers nothing. */
+/* Parses {m}, {m,} or {m,n}. Sets *ret_fixed for {m}, which is neither greedy nor non-greedy. */
 static enum kl_rc read_braces(struct parsing *p, uint32_t *min, uint32_t *max, bool *ret_fixed) {
     p->at++;
     *min = *max = read_count(p);
@@ -505,6 +521,8 @@ static uint32_t add_repeat(struct kl_regex *re, uint32_t x, uint32_t min, uint32
     return node;
 }
 
+/* Returns a node for x{min,max}. If x has capture groups but no back references and min is positive, the last iteration
+ * becomes a separate node, and only that node captures. */
 static uint32_t repeated(struct kl_regex *re, uint32_t x, uint32_t min, uint32_t max, uint8_t prefers) {
     if (max == 0) {
         return add_node(re, KL_REGEX__RE_EMPTY, 0);
@@ -523,6 +541,7 @@ static uint32_t repeated(struct kl_regex *re, uint32_t x, uint32_t min, uint32_t
     return close_list(re, KL_REGEX__RE_CAT, &both);
 }
 
+/* Parses an optional quantifier, and replaces *x with the repetition. */
 static enum kl_rc parse_quantifier(struct parsing *p, uint32_t *x) {
     char c = peek(p, 0);
     uint32_t min = c == '+', max = c == '?' ? 1 : KL_REGEX_NO_MAX;
@@ -545,7 +564,7 @@ static enum kl_rc parse_quantifier(struct parsing *p, uint32_t *x) {
 
 /* ---- branches ---- */
 
-/* What means nothing: (?#..), and in expanded syntax blanks and comments. */
+/* Skips (?#...) comments, and in expanded syntax also whitespace and # comments. */
 static void skip_comments(struct parsing *p) {
     for (;;) {
         char c = peek(p, 0);
@@ -564,10 +583,11 @@ static void skip_comments(struct parsing *p) {
     }
 }
 
-/* A branch while it is read: units, and the plain run that may become the next of them. */
+/* A branch that is being parsed: its finished units, and the current run of parts without captures, which becomes the
+ * next unit. */
 struct branch {
     struct list units, run;
-    uint8_t prefers; /* of the run */
+    uint8_t prefers; /* whether the current run prefers long or short matches */
 };
 
 static void end_run(struct kl_regex *re, struct branch *b) {
@@ -591,6 +611,8 @@ static void add_part(struct kl_regex *re, struct branch *b, uint32_t node) {
     b->prefers = b->prefers ? b->prefers : prefers;
 }
 
+/* Parses a sequence of optionally quantified atoms, up to a vertical bar, a closing parenthesis or the end of the
+ * pattern. */
 static enum kl_rc parse_branch(struct parsing *p, uint32_t *ret) {
     struct branch b = {0};
     for (;;) {
@@ -616,6 +638,7 @@ static enum kl_rc parse_branch(struct parsing *p, uint32_t *ret) {
     return p->units > MAX_UNITS ? invalid(p, "regular expression is too complex") : KL_OK;
 }
 
+/* Parses one or more branches separated by vertical bars. */
 static enum kl_rc parse_branches(struct parsing *p, uint32_t *ret) {
     struct list all = {0};
     for (;;) {
@@ -634,9 +657,9 @@ static enum kl_rc parse_branches(struct parsing *p, uint32_t *ret) {
     return KL_OK;
 }
 
-/* ---- the whole ---- */
+/* ---- options and entry points ---- */
 
-/* A pattern may be kept for long: an array gives back what it did not need. */
+/* Shrinks an array to its used size, because a compiled pattern may stay in the cache for a long time. */
 #define TRIM(ptr, cap, n)                                                                                              \
     do {                                                                                                               \
         if ((n) > 0 && (n) < (cap)) {                                                                                  \
@@ -681,7 +704,7 @@ bool kl_regex_flag(char c, unsigned *flags) {
     }
 }
 
-/* ***: and ***=, then (?i) and the like. */
+/* Parses an optional prefix of three asterisks followed by ":" or "=", and then embedded options such as (?i). */
 static enum kl_rc parse_start(struct parsing *p) {
     if (kl_slice_starts_with(p->in, KL_S("***"))) {
         char c = peek(p, 3);
@@ -728,7 +751,7 @@ enum kl_rc kl_regex_new(
     KL_TRY(kl_steps_charge(budget, pattern.len * COST_OF_BYTE, err));
     struct kl_regex *re = kl_xcalloc(1, sizeof(*re));
     struct parsing p = {.re = re, .in = pattern, .flags = flags, .err = err};
-    add_node(re, KL_REGEX__RE_EMPTY, 0); /* 0 stands for none */
+    add_node(re, KL_REGEX__RE_EMPTY, 0); /* reserve index 0, which means no node */
     enum kl_rc rc = compile(&p), charged = kl_steps_charge(budget, re->cost, rc == KL_OK ? err : NULL);
     rc = rc == KL_OK ? charged : rc;
     if (rc != KL_OK) {

@@ -1,4 +1,4 @@
-/* Sets of characters: classes by the locale C.UTF-8, ranges by code. */
+/* Character sets of regular expressions. Classes follow the C.UTF-8 locale, and ranges are ordered by code point. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
@@ -10,7 +10,7 @@ static const struct {
 } classes[] = {{"alnum", iswalnum_l}, {"alpha", iswalpha_l}, {"blank", iswblank_l}, {"cntrl", iswcntrl_l},
     {"digit", iswdigit_l}, {"graph", iswgraph_l}, {"lower", iswlower_l}, {"print", iswprint_l}, {"punct", iswpunct_l},
     {"space", iswspace_l}, {"upper", iswupper_l}, {"xdigit", iswxdigit_l}, {"word", iswalnum_l}};
-#define WORD (KL_LEN(classes) - 1) /* the underscore, too */
+#define WORD (KL_LEN(classes) - 1) /* index of the "word" class, which is "alnum" plus the underscore */
 
 uint16_t kl_regex__class(struct kl_slice name) {
     for (size_t i = 0; i < KL_LEN(classes); i++) {
@@ -27,8 +27,9 @@ static bool in_class(size_t class, uint32_t code) {
 
 bool kl_regex__is_word(uint32_t code) { return in_class(WORD, code); }
 
+/* Returns true if one of the set's sorted ranges contains the code point. */
 static bool in_ranges(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code) {
-    size_t low = 0, high = s->n_ranges; /* the first range that does not end before the character */
+    size_t low = 0, high = s->n_ranges; /* search for the first range that does not end before the code point */
     if (high == 0) {
         return false;
     }
@@ -64,14 +65,14 @@ bool kl_regex__set_slow(const struct kl_regex *re, const struct kl_regex__set *s
     return in != s->negated;
 }
 
-/* ---- a set that is complete ---- */
+/* ---- finishing a set ---- */
 
 static int by_start(const void *a, const void *b) {
     const struct kl_regex__range *x = a, *y = b;
     return (x->from > y->from) - (x->from < y->from);
 }
 
-/* In order; those that meet become one. */
+/* Sorts the ranges of a set, and merges those that overlap or are adjacent. */
 static void merge_ranges(struct kl_regex *re, struct kl_regex__set *s) {
     if (s->n_ranges < 2) {
         return;
@@ -115,7 +116,7 @@ void kl_regex__set_finish(struct kl_regex *re, struct kl_regex__set *s, bool no_
             bits[half] |= (s->classes >> i & 1 ? class[half] : 0) | (s->not_classes >> i & 1 ? ~class[half] : 0);
         }
     }
-    if (s->fold) { /* A-Z are bits 1 to 26 of the second half, a-z are 32 further on */
+    if (s->fold) { /* A-Z are bits 1 to 26 of the second word, and a-z are 32 bits higher */
         uint64_t letters = (bits[1] | bits[1] >> 32) & 0x07FFFFFE;
         bits[1] |= letters | letters << 32;
     }
