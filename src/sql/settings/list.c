@@ -1,7 +1,7 @@
-/* Which settings there are, and which values each takes.
+/* The list of built-in settings, and validation of their values.
  *
- * A value that would change what the server answers is either honoured or refused. Settings that only tune PostgreSQL
- * are accepted, since tools send them unasked; their description says that they have no effect. */
+ * A value that would change query results is either honored or rejected. Settings that only tune PostgreSQL are
+ * accepted, because tools send them automatically. Their descriptions state that they have no effect. */
 #include "sql/settings/settings.h"
 
 #define REPORTED KL_SETTING_REPORTED
@@ -86,7 +86,7 @@ static const struct {
     int64_t ms;
 } units[] = {{"d", 86400000}, {"h", 3600000}, {"min", 60000}, {"s", 1000}, {"ms", 1}};
 
-/* -1: it is no duration. A part of a millisecond counts as a whole one, since 0 means no limit. */
+/* Microseconds are rounded up to a whole millisecond, because 0 would disable the timeout. */
 int64_t kl_setting_ms(struct kl_slice value) {
     size_t digits = 0;
     int64_t n;
@@ -112,7 +112,8 @@ static void put_duration(int64_t ms, struct kl_buf *out) {
     kl_buf_printf(out, "%lld%s", (long long)(ms / units[i].ms), ms > 0 ? units[i].name : "");
 }
 
-/* Case, blanks, quotes, '-' and '_' do not count: asyncpg sends 'utf-8' with its quotes. */
+/* Compares two values, ignoring case, spaces, single quotes, '-' and '_'. Quotes are ignored because asyncpg sends
+ * 'utf-8' with its quotes. */
 static bool is_same(struct kl_slice a, struct kl_slice b) {
     for (size_t i = 0, k = 0;; i++, k++) {
         while (i < a.len && strchr(" '-_", a.ptr[i]) != NULL) {
@@ -127,7 +128,8 @@ static bool is_same(struct kl_slice a, struct kl_slice b) {
     }
 }
 
-/* As the list spells it; ptr NULL: it is not in the list. */
+/* Looks up a value in a |-separated list, and returns the list's spelling of it. The result has a NULL ptr if the value
+ * is not listed. */
 static struct kl_slice find_in(const char *list, struct kl_slice value) {
     for (size_t n; *list != '\0'; list += n + (list[n] == '|')) {
         n = strcspn(list, "|");
@@ -138,9 +140,10 @@ static struct kl_slice find_in(const char *list, struct kl_slice value) {
     return KL_SLICE_NONE;
 }
 
+/* Maps an alternative spelling such as "true" to the canonical one, "on". Returns any other value unchanged. */
 static struct kl_slice usual_spelling(const struct kl_setting_def *d, struct kl_slice value) {
     static const struct {
-        const char *setting; /* NULL: every BOOL */
+        const char *setting; /* name of the setting, or NULL for all BOOL settings */
         const char *others, *usual;
     } spellings[] = {
         {NULL, "on|true|yes|1|t|y", "on"},

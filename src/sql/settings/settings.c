@@ -1,9 +1,9 @@
-/* A connection's settings are a list of changes, of which the newest one of a name counts.
+/* Stores a connection's settings as a list of changes. The newest change for a name determines its value.
  *
- *     | server and start | committed | of the transaction under way |
- *                                    ^ n_kept
+ *     | set by the server or at startup | committed | current transaction |
+ *                                                   ^ n_committed
  *
- * A rollback cuts the list. A commit drops local changes and those that later ones hide. */
+ * A rollback truncates the list. A commit removes local changes and changes that later ones override. */
 #include "sql/settings/settings.h"
 
 #include <pthread.h>
@@ -16,13 +16,13 @@
 #define BYTES_MAX ((size_t)64 << 10)
 
 struct change {
-    char *name; /* followed by its NUL and the value, in one allocation */
+    char *name; /* one allocation that holds the name, its NUL terminator and the value */
     const char *value;
     enum kl_setting_scope scope;
 };
 
 struct kl_settings {
-    pthread_mutex_t lock; /* guards all but `version` */
+    pthread_mutex_t lock; /* protects all fields except `version` */
     struct change *changes;
     size_t n, cap, n_kept, bytes;
     _Atomic uint64_t version;
@@ -59,7 +59,7 @@ uint64_t kl_settings_version(const struct kl_settings *s) { return s->version; }
 
 /* ---- reading ---- */
 
-/* The newest one up to this scope; NULL: there is none. */
+/* Returns the value of the newest change to `name` whose scope is at most `max_scope`, or NULL if there is none. */
 static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope most) {
     for (size_t i = s != NULL ? s->n : 0; i-- > 0;) {
         if (s->changes[i].scope <= most && kl_slice_ieq_str(name, s->changes[i].name)) {
@@ -122,6 +122,8 @@ static bool is_read_only(const struct kl_settings *s) {
     return strcmp(value_of(s, KL_S("transaction_read_only"), KL_SETTING_LOCAL), "on") == 0;
 }
 
+/* Records a change, or resets the setting to its startup value if value.ptr is NULL. Returns KL_E_TOO_LARGE if the list
+ * is full. The caller holds the lock. */
 static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) {
     if (value.ptr == NULL) {
@@ -134,7 +136,8 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
     }
     const struct change *last = s->n > s->n_kept ? &s->changes[s->n - 1] : NULL;
     if (last != NULL && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
-        kl_slice_eq_str(value, last->value)) { /* set_config for every row of a query */
+        kl_slice_eq_str(value, last->value)) {
+        /* Skip a repeat of the last change, as happens when a query calls set_config for every row. */
         return KL_OK;
     }
     if (!has_room(s, name.len + value.len)) {
@@ -153,7 +156,7 @@ static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *
     if (d == NULL && (name.len < 3 || name.len > NAME_MAX_BYTES || !memchr(name.ptr, '.', name.len))) {
         return unknown(name, err);
     }
-    bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt"); /* they come from the token alone */
+    bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt"); /* claims come only from the token */
     if (is_claim || (d != NULL && (d->flags & KL_SETTING_FIXED) && !by_server)) {
         return kl_fail(err, KL_E_EXEC, "parameter \"%.*s\" cannot be changed", KL_FMT(name));
     }
@@ -255,7 +258,8 @@ void kl_settings_commit(struct kl_settings *s) {
     pthread_mutex_unlock(&s->lock);
 }
 
-/* ---- between servers: varint n_kept, then for each change u8 scope | s name | s value ---- */
+/* ---- serialization: varint n_committed, then for each change a u8 scope and the length-prefixed name and value
+ * ---- */
 
 void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
     pthread_mutex_lock(&s->lock);

@@ -1,70 +1,83 @@
-/* The settings of one connection of PostgreSQL's protocol: what SET, SHOW, set_config and current_setting are about.
+/* The settings of one PostgreSQL protocol connection, as used by SET, SHOW, set_config and current_setting.
  *
- * A change is provisional until its transaction commits, and can be taken back to a mark. Names compare without case.
- * A name with a dot is the application's own: it takes any text and means nothing to the server.
+ * A change is provisional until its transaction commits, and can be rolled back to a mark. Names are case-insensitive.
+ * A name that contains a dot is a custom setting of the application: it accepts any string and has no effect on the
+ * server.
  *
- * Any thread: a statement may call set_config wherever it runs. */
+ * All functions are thread-safe, because a statement can call set_config on whichever thread runs it. */
 #ifndef KL_SQL_SETTINGS_SETTINGS_H
 #define KL_SQL_SETTINGS_SETTINGS_H
 
 #include "base/base.h"
 
-#define KL_SETTING_VALUE_MAX 8192 /* bytes */
+#define KL_SETTING_VALUE_MAX 8192 /* maximum length of a value in bytes */
 
 enum kl_setting_type { KL_SETTING_TEXT, KL_SETTING_BOOL, KL_SETTING_ENUM, KL_SETTING_INTEGER, KL_SETTING_DURATION };
 enum kl_setting_flag {
-    KL_SETTING_REPORTED = 1,    /* the client is told its value, and each change */
-    KL_SETTING_FIXED = 2,       /* no client can set it */
-    KL_SETTING_TRANSACTION = 4, /* always local; without a value it is default_<name> */
-    KL_SETTING_NAMES = 8,       /* a list of identifiers: SET quotes those that need it */
+    KL_SETTING_REPORTED = 1,    /* the value and each change to it are reported to the client */
+    KL_SETTING_FIXED = 2,       /* clients cannot change the value */
+    KL_SETTING_TRANSACTION = 4, /* always local to the transaction; defaults to the setting default_<name> */
+    KL_SETTING_NAMES = 8,       /* the value is a list of identifiers, which SET quotes where necessary */
 };
 struct kl_setting_def {
     const char *name, *initial;
-    enum kl_setting_type type; /* DURATION: milliseconds, shown with a unit */
+    enum kl_setting_type type; /* a DURATION is in milliseconds and is displayed with a unit */
     unsigned flags;
-    const char *values; /* all that it takes, with | between them; NULL: any of its type */
+    const char *values; /* allowed values separated by |, or NULL to allow any value of the type */
     const char *description;
 };
-/* All but the application's own, sorted by name. */
+/* The built-in settings, sorted by name. Custom settings are not included. */
 extern const struct kl_setting_def kl_setting_list[];
 extern const size_t kl_setting_count;
-const struct kl_setting_def *kl_setting_find(struct kl_slice name); /* NULL: not in the list */
+/* Returns the built-in setting with this name, or NULL. */
+const struct kl_setting_def *kl_setting_find(struct kl_slice name);
 
 enum kl_setting_scope {
-    KL_SETTING_SERVER,  /* the server's own choice, also of a fixed one; RESET comes back to it */
-    KL_SETTING_START,   /* from the start message; RESET comes back to it */
-    KL_SETTING_SESSION, /* SET */
-    KL_SETTING_LOCAL,   /* SET LOCAL: until the transaction ends */
+    KL_SETTING_SERVER,  /* set by the server, even for a fixed setting; RESET restores this value */
+    KL_SETTING_START,   /* set in the startup message; RESET restores this value */
+    KL_SETTING_SESSION, /* set with SET */
+    KL_SETTING_LOCAL,   /* set with SET LOCAL; lasts until the end of the transaction */
 };
 struct kl_settings;
+/* Creates settings that all have their default values. The caller frees them with kl_settings_free. */
 struct kl_settings *kl_settings_new(void);
-void kl_settings_free(struct kl_settings *s); /* accepts NULL */
-/* value.ptr NULL: RESET. KL_E_NOT_FOUND: no such name. KL_E_INVALID_INPUT, KL_E_UNSUPPORTED: not that value. */
+void kl_settings_free(struct kl_settings *s); /* Frees the settings. Accepts NULL. */
+/* Sets a setting to a copy of `value`, or resets it if value.ptr is NULL. Returns KL_E_NOT_FOUND for an unknown name,
+ * KL_E_INVALID_INPUT for an invalid value, KL_E_EXEC if the setting cannot be changed, and KL_E_TOO_LARGE if the
+ * connection has too many changes. */
 enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) KL_MUST_CHECK;
 /* Returns KL_E_EXEC if this change would make a read-only transaction writable. Callers check this before
  * kl_settings_set once the transaction has run a query or created a savepoint. */
 enum kl_rc kl_settings_keep_read_only(
     struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) KL_MUST_CHECK;
-enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err); /* but `role`, as in PostgreSQL */
-/* As SHOW gives it, from the arena. KL_E_NOT_FOUND. s NULL: a connection that has set nothing. */
+/* Implements RESET ALL. As in PostgreSQL, `role` and the transaction_* settings are not reset. */
+enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
+/* Returns the value of a setting as SHOW displays it, copied into the arena, or KL_E_NOT_FOUND for an unknown name. If
+ * `s` is NULL, returns the default value. */
 enum kl_rc kl_settings_get(
     struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
-/* Of a DURATION's value. */
+/* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */
 int64_t kl_setting_ms(struct kl_slice value);
-/* Rises with every change. */
+/* Returns a counter that increases with every change to the settings. */
 uint64_t kl_settings_version(const struct kl_settings *s);
 
-size_t kl_settings_mark(struct kl_settings *s); /* 0 is the transaction's beginning */
+/* Returns a mark for kl_settings_roll_back. The mark 0 is the start of the transaction. */
+size_t kl_settings_mark(struct kl_settings *s);
+/* Discards the changes that the current transaction has made since the mark. */
 void kl_settings_roll_back(struct kl_settings *s, size_t mark);
+/* Ends the transaction: makes its session-level changes permanent and discards its local changes. */
 void kl_settings_commit(struct kl_settings *s);
 
-/* For another server of the cluster. Decoding replaces all that s had; false: the bytes are damaged. */
+/* Serializes the settings, including uncommitted changes, for another node of the cluster. */
 void kl_settings_encode(struct kl_settings *s, struct kl_buf *out);
+/* Replaces all settings in `s` with those that kl_settings_encode has serialized. Returns false if the data is
+ * corrupt. */
 bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes);
 
-/* ---- inside this folder ---- */
-/* Appends the value in its usual spelling. */
+/* ---- internal to this directory ---- */
+/* Validates a value and appends its canonical spelling to `out`. Returns KL_E_INVALID_INPUT if the setting does not
+ * allow the value. */
 enum kl_rc kl_setting__check(
     const struct kl_setting_def *d, struct kl_slice value, struct kl_buf *out, struct kl_err *err);
 
