@@ -1,4 +1,5 @@
-/* ON CONFLICT: which unique key it speaks of, and what happens to the row that is there. */
+/* Binds ON CONFLICT: the unique key that it targets, and the action to take on the existing row. Also binds SET lists,
+ * which UPDATE shares. */
 #include "sql/statement/write.h"
 #include <stdio.h>
 
@@ -7,8 +8,9 @@ static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *e
         "there is no unique or exclusion constraint matching the ON CONFLICT specification");
 }
 
-/* ---- the target ---- */
-/* Are these the columns of the key, in any order and however often? */
+/* ---- The conflict target ---- */
+/* Returns true if the columns flagged in `named` are exactly the columns of the key, regardless of order and
+ * repetition. */
 static bool same_columns(const struct kl_table *t, const bool *named, const uint16_t *key, size_t n_key) {
     size_t n = 0;
     for (size_t c = 0; c < t->n_cols; c++) {
@@ -22,6 +24,7 @@ static bool same_columns(const struct kl_table *t, const bool *named, const uint
     return n == n_key && n_key > 0;
 }
 
+/* Flags in `named` the columns that the conflict target lists. Rejects expressions, collations and operator classes. */
 static enum kl_rc named_columns(
     struct kl_binder *b, const PgQuery__InferClause *infer, bool *named, struct kl_err *err) {
     for (size_t i = 0; i < infer->n_index_elems; i++) {
@@ -42,6 +45,8 @@ static enum kl_rc named_columns(
     return KL_OK;
 }
 
+/* Finds the primary key or ready unique index whose columns match the conflict target. Sets c->index_id for an index,
+ * and leaves it unchanged for the primary key. */
 static enum kl_rc by_columns(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
@@ -67,6 +72,8 @@ static enum kl_rc by_columns(
     return no_arbiter(b, infer->location, err);
 }
 
+/* Finds the primary key or UNIQUE constraint that ON CONSTRAINT names. Sets c->index_id for a UNIQUE constraint, and
+ * leaves it unchanged for the primary key. */
 static enum kl_rc by_name(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
@@ -85,7 +92,7 @@ static enum kl_rc by_name(
         "constraint \"%.*s\" for table \"%s\" does not exist", KL_FMT(name), t->name);
 }
 
-/* ---- SET lists, of UPDATE too ---- */
+/* ---- SET lists, also used by UPDATE ---- */
 static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
@@ -128,7 +135,7 @@ enum kl_rc kl_sql__set_value(
     const PgQuery__MultiAssignRef *m =
         r->val && r->val->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF ? r->val->multi_assign_ref : NULL;
     if (!m || (m->source && m->source->node_case == PG_QUERY__NODE__NODE_SUB_LINK)) {
-        *ret = r->val; /* one value, or a subquery for several */
+        *ret = r->val; /* a single value, or a subquery that supplies several columns */
         return KL_OK;
     }
     if (!m->source || m->source->node_case != PG_QUERY__NODE__NODE_ROW_EXPR) {
@@ -170,7 +177,7 @@ enum kl_rc kl_sql__bind_set_exprs(
     return KL_OK;
 }
 
-/* ---- the clause ---- */
+/* ---- The ON CONFLICT clause ---- */
 static enum kl_rc bind_update(
     struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict *c, struct kl_err *err) {
     PgQuery__Node **list = o->target_list;

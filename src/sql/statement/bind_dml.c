@@ -1,6 +1,6 @@
-/* UPDATE, DELETE and TRUNCATE. Where condition and assignments are native, the writer evaluates them
- * itself, over the rows that the access path finds. Otherwise (FROM, USING, WITH, subqueries,
- * functions of DuckDB) a query says which rows change and what they become: see bind_source.c. */
+/* Binds UPDATE, DELETE and TRUNCATE. If the condition and the assignments are native expressions, the writer thread
+ * evaluates them directly on the rows that the access path finds. Otherwise (with FROM, USING, WITH, subqueries or
+ * DuckDB functions), a separate query determines the affected rows and their new values; see bind_source.c. */
 #include "sql/statement/write.h"
 
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err) {
@@ -32,6 +32,8 @@ enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
     return KL_E_EXEC;
 }
 
+/* Resolves the target table, checks that the caller may write to it, brings its columns into scope and creates
+ * plan->dml. */
 static enum kl_rc open_target(
     struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_plan_dml **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, v);
@@ -50,7 +52,7 @@ static enum kl_rc open_target(
     return KL_OK;
 }
 
-/* ---- native ---- */
+/* ---- Native evaluation ---- */
 static enum kl_rc bind_native(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     if (parts->with || parts->n_from > 0) {
@@ -85,8 +87,9 @@ static enum kl_rc choose_access(struct kl_binder *b, const struct kl_plan_dml *d
     return kl_sql__choose_access(&in, &b->plan->access, err);
 }
 
-/* ---- by a query ---- */
-/* set_exprs only say which assignments are DEFAULT: the values come with the rows. */
+/* ---- Evaluation by a source query ---- */
+/* Fills set_exprs with NULL for each DEFAULT assignment and with a placeholder for all others, whose values come from
+ * the rows of the source query. */
 static enum kl_rc mark_defaults(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_expr *given;
@@ -103,7 +106,7 @@ static enum kl_rc mark_defaults(
     return KL_OK;
 }
 
-/* ---- both ---- */
+/* ---- UPDATE, DELETE and TRUNCATE ---- */
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_err native = {0};
@@ -121,7 +124,7 @@ static enum kl_rc bind_change(
     enum kl_rc rc = bind_native(b, parts, dml, &native);
     if (rc == KL_E_UNSUPPORTED && b->ctx->executor != KL_EXECUTOR_NATIVE) {
         PgQuery__SelectStmt *s;
-        dml->filter = NULL; /* left behind by the native attempt */
+        dml->filter = NULL; /* discard the state of the failed native attempt */
         b->plan->n_derived = 0;
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));
@@ -177,7 +180,7 @@ enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, stru
     return bind_change(b, &parts, dml, err);
 }
 
-/* Several tables have been taken apart, unless the statement stands inside another. */
+/* A TRUNCATE of several tables has already been split by kl_sql_pieces, unless it is nested in another statement. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err) {
     struct kl_plan_dml *dml;
     if (s->n_relations != 1) {

@@ -1,8 +1,8 @@
-/* Which policies an INSERT, UPDATE or DELETE has to obey. As in PostgreSQL, those for SELECT count too when the
- * statement reads a column of its table: a row that one cannot see must not show through WHERE or RETURNING. */
+/* Binds the policies that apply to an INSERT, UPDATE or DELETE. As in PostgreSQL, SELECT policies also apply if the
+ * statement reads a column of its table, so that WHERE or RETURNING cannot reveal a row that the caller may not see. */
 #include "sql/statement/write.h"
 
-/* The guard of `command`, and behind it that of SELECT. */
+/* Binds the policy filter for `use` into *ret, combined with the filter for SELECT if `reads` is true. */
 static enum kl_rc bind_both(
     struct kl_binder *b, struct kl_guard_use use, bool reads, const struct kl_guard **ret, struct kl_err *err) {
     KL_TRY(reads ? kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, ret, err) : KL_OK);

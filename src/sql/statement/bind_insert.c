@@ -1,11 +1,11 @@
-/* INSERT: which columns are given, and where their values come from. A VALUES list of native cells
- * has one expression for each; casting to the column's type, defaults and NOT NULL happen when the
- * row is made (write_row.c): a cell may be of any type until its value is there. Anything else is
- * a query whose columns are the targets (bind_source.c). */
+/* Binds INSERT: its target columns and the source of their values. A VALUES list of native expressions gets one
+ * expression for each cell. Casts to the column's type, defaults and NOT NULL checks are applied when the row is built
+ * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
+ * query whose columns correspond to the targets (bind_source.c). */
 #include "sql/statement/write.h"
 #include "sql/duckdb/duck_print_internal.h"
 
-/* A column that may be written; its index. */
+/* Resolves one target column to its index. Rejects system columns and unknown columns. */
 static enum kl_rc target(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
@@ -32,6 +32,8 @@ static enum kl_rc target(struct kl_binder *b, const PgQuery__ResTarget *r, uint1
     return KL_OK;
 }
 
+/* Fills ins->targets with the listed columns, or with all columns of the table if there is no list. Rejects
+ * duplicates. */
 static enum kl_rc targets(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     const struct kl_table *t = b->table;
@@ -63,7 +65,7 @@ static int place(const struct kl_binder *b, const PgQuery__Node *n) {
     return kl_sql__at(b, at);
 }
 
-/* The n-th value of the first row, or output of the query. */
+/* Returns the expression at index n of the first VALUES row or of the select list, or NULL if there is none. */
 static const PgQuery__Node *given(const PgQuery__InsertStmt *s, size_t n) {
     const PgQuery__SelectStmt *q = s->select_stmt->select_stmt;
     const PgQuery__List *row = q->n_values_lists > 0 ? q->values_lists[0]->list : NULL;
@@ -72,8 +74,8 @@ static const PgQuery__Node *given(const PgQuery__InsertStmt *s, size_t n) {
                                   : NULL;
 }
 
-/* How many values a row has decides how many columns are given when the statement does not name
- * them. */
+/* Checks the number of values in a row against the target columns. If the statement has no column list, only the first
+ * `width` columns remain as targets. */
 static enum kl_rc set_width(const struct kl_binder *b, const PgQuery__InsertStmt *s, size_t width,
     struct kl_plan_insert *ins, struct kl_err *err) {
     if (width > ins->n_targets) {
@@ -110,13 +112,13 @@ static enum kl_rc cells(
     return KL_OK;
 }
 
-/* ---- a query ---- */
+/* ---- A query as the source ---- */
 static enum kl_rc by_query(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     PgQuery__SelectStmt *source;
     struct kl_plan *query;
     size_t width;
-    b->plan->n_derived = 0; /* left behind by the native attempt */
+    b->plan->n_derived = 0; /* discard the state of the failed native attempt */
     KL_TRY(kl_sql__insert_source(b, s, ins, &source, &width, err));
     KL_TRY(set_width(b, s, width, ins, err));
     KL_TRY(kl_sql__bind_subplan(b, source, &query, err));
@@ -131,6 +133,7 @@ static bool is_plain_list(const PgQuery__InsertStmt *s, const PgQuery__SelectStm
            !v->with_clause;
 }
 
+/* Binds the source of the rows: natively for a plain VALUES list if possible, and otherwise as a query. */
 static enum kl_rc rows(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     const PgQuery__SelectStmt *v = s->select_stmt->select_stmt;
@@ -147,7 +150,8 @@ static enum kl_rc rows(
     b->no_columns = "VALUES";
     enum kl_rc rc = cells(b, v, ins, &native);
     b->no_columns = NULL;
-    /* A shape may stand for many rows; a query needs to see all of them. */
+    /* Fall back to a query only for the original text. A fingerprint may represent many rows with one, but the query
+     * needs all of them. */
     if (rc == KL_E_UNSUPPORTED && b->plain && b->ctx->executor != KL_EXECUTOR_NATIVE) {
         return by_query(b, s, ins, err);
     }

@@ -1,6 +1,7 @@
-/* What every INSERT, UPDATE and DELETE has besides its rows: CHECK constraints, DEFAULTs and RETURNING. */
+/* Binds the parts that INSERT, UPDATE and DELETE share: CHECK constraints, DEFAULTs and RETURNING. */
 #include "sql/statement/write.h"
 
+/* Binds a nonempty RETURNING list into *write. Aggregates are rejected. */
 static enum kl_rc bind_list(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_plan_write *write, struct kl_err *err) {
     struct kl_outputs o = {0};

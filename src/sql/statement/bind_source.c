@@ -1,16 +1,17 @@
-/* Rows that a writing statement takes from a query: INSERT ... SELECT, UPDATE ... FROM, DELETE ...
- * USING, and whatever in them only DuckDB evaluates. The query is PostgreSQL's tree, as it was
- * parsed or put together here, bound like any SELECT into a plan of its own over the same values.
+/* Builds the source query of a write statement: INSERT ... SELECT, UPDATE ... FROM, DELETE ... USING, and writes with
+ * expressions that only DuckDB can evaluate. The query is a PostgreSQL parse tree, either as parsed or assembled here.
+ * It is bound like any SELECT, into a separate plan that uses the same parameter values.
  *
- * Trees are never changed: what differs is a copy in the plan's arena that shares the rest. In the
- * copy
- * - a * at the top stands for its columns without _seq and _deleted, which nobody can insert;
- * - an untyped literal takes the type of the column that it is for. */
+ * Parse trees are never modified. Nodes that must differ are copied into the plan's arena and share the rest of the
+ * tree. In the copy:
+ * - a top-level * is expanded to its columns without _seq and _deleted, which cannot be inserted;
+ * - an untyped literal is cast to the type of its target column. */
 #include "sql/statement/write.h"
 
-#define MAX_STEPS 65536 /* relations and columns looked at: CTEs that name each other multiply */
+/* limit on the relations and columns visited, because CTEs that reference each other multiply the work */
+#define MAX_STEPS 65536
 
-/* ---- pieces of a tree ---- */
+/* ---- Constructors for parse tree nodes ---- */
 static PgQuery__Node *target_node(struct kl_binder *b, PgQuery__Node *val, int location) {
     PgQuery__Node *n = val ? kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_RES_TARGET) : NULL;
     PgQuery__ResTarget *t = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__ResTarget) : NULL;
@@ -24,6 +25,7 @@ static PgQuery__Node *target_node(struct kl_binder *b, PgQuery__Node *val, int l
     return n;
 }
 
+/* Builds the type name node for a cast to `type`, including its modifiers. Returns NULL if the arena is full. */
 static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
     PgQuery__TypeName *t = KL_ARENA_NEW(b->eb.arena, PgQuery__TypeName);
     PgQuery__Node **parts = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, 3);
@@ -34,7 +36,8 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
     kl_buf_init(&text, 256);
     kl_type_sql_name((struct kl_type){.id = type.id, .precision = 1, .dim = 1}, &text);
     struct kl_slice name = kl_buf_view(&text);
-    const char *open = memchr(name.ptr, '(', name.len); /* modifiers follow as numbers */
+    /* cut off the modifiers, which are added below as integer nodes */
+    const char *open = memchr(name.ptr, '(', name.len);
     name.len = open ? (size_t)(open - name.ptr) : name.len;
     char *own = kl_arena_printf(b->eb.arena, "%.*s", KL_FMT(name));
     kl_buf_deinit(&text);
@@ -56,7 +59,8 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
     return parts[0] ? t : NULL;
 }
 
-/* An untyped literal or parameter becomes one of the column's type; anything else stays. */
+/* Wraps an untyped literal or parameter in a cast to the type of column `col`. Any other node is returned unchanged in
+ * *ret. */
 static enum kl_rc typed(
     struct kl_binder *b, PgQuery__Node *val, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
     struct kl_type type = b->table->cols[col].type;
@@ -83,7 +87,7 @@ static enum kl_rc typed(
 }
 
 /* ---- the source of an INSERT ---- */
-/* The select list of one SELECT, with its stars written out. */
+/* Sets the select list of `copy` to that of s with each * expanded. */
 static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
     PgQuery__SelectStmt *copy, struct kl_err *err) {
     struct kl_columns all = {0};
@@ -97,7 +101,7 @@ static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const
             continue;
         }
         enum kl_rc rc = kl_sql__star_columns(b, w, s, star, &all, err);
-        if (rc == KL_E_UNSUPPORTED && b->any_width) { /* DuckDB writes it out */
+        if (rc == KL_E_UNSUPPORTED && b->any_width) { /* only DuckDB can expand this *, so keep the original list */
             kl_err_clear(err);
             return KL_OK;
         }
@@ -129,7 +133,7 @@ static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const
     return KL_OK;
 }
 
-/* Literals of the select list take their columns' types. */
+/* Casts the untyped literals and parameters in the select list of `copy` to the types of their target columns. */
 static enum kl_rc type_outputs(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_target_list + 1);
@@ -156,6 +160,8 @@ static enum kl_rc type_outputs(
     return KL_OK;
 }
 
+/* Replaces the VALUES rows of `copy` with copies whose untyped literals and parameters are cast to the types of their
+ * target columns. Rejects DEFAULT. */
 static enum kl_rc type_rows(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **rows = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_values_lists + 1);
@@ -189,6 +195,8 @@ static enum kl_rc type_rows(
     return KL_OK;
 }
 
+/* Copies the source query of an INSERT, expanding its stars and casting its untyped literals. Recurses into the
+ * branches of set operations. */
 static enum kl_rc copy_query(struct kl_binder *b, const struct kl_withs *outer, const PgQuery__SelectStmt *s,
     const struct kl_plan_insert *ins, PgQuery__SelectStmt **ret, struct kl_err *err) {
     PgQuery__SelectStmt *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
@@ -217,7 +225,8 @@ static enum kl_rc copy_query(struct kl_binder *b, const struct kl_withs *outer, 
     return b->any_width ? KL_OK : type_outputs(b, ins->targets, ins->n_targets, copy, err);
 }
 
-/* WITH x AS (...) INSERT ... WITH y AS (...) SELECT: one list, the outer first. */
+/* Merges the two WITH lists of `WITH x AS (...) INSERT ... WITH y AS (...) SELECT` into one on `copy`, with the outer
+ * items first. */
 static enum kl_rc merge_with(
     struct kl_binder *b, PgQuery__WithClause *outer, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__WithClause *inner = copy->with_clause, *both = KL_ARENA_NEW(b->eb.arena, PgQuery__WithClause);
@@ -258,12 +267,14 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
     if (s->with_clause) {
         KL_TRY(merge_with(b, s->with_clause, *ret, err));
     }
-    *ret_width = b->any_width ? ins->n_targets : width_of(*ret); /* compared when the query has run */
+    /* an unknown width is checked after the query has run */
+    *ret_width = b->any_width ? ins->n_targets : width_of(*ret);
     return KL_OK;
 }
 
 /* ---- the source of an UPDATE or DELETE ---- */
-/* The target as an item of FROM. With its namespace, so that no WITH can take its place. */
+/* Builds a FROM item for the target table. The name is qualified with its namespace, so that a WITH item cannot shadow
+ * it. */
 static PgQuery__Node *target_item(struct kl_binder *b, const PgQuery__RangeVar *v) {
     PgQuery__Node *n = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_RANGE_VAR);
     PgQuery__RangeVar *copy = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__RangeVar) : NULL;
@@ -277,7 +288,8 @@ static PgQuery__Node *target_item(struct kl_binder *b, const PgQuery__RangeVar *
     return n;
 }
 
-/* (SELECT x, y ...) for several columns: the n-th of them alone. */
+/* For a multiple-column assignment from (SELECT x, y ...), builds a scalar subquery that selects only the column for
+ * m. */
 static enum kl_rc one_of_row(
     struct kl_binder *b, const PgQuery__MultiAssignRef *m, PgQuery__Node **ret, struct kl_err *err) {
     const PgQuery__Node *from = m->source;
@@ -317,7 +329,7 @@ static enum kl_rc one_of_row(
     return KL_OK;
 }
 
-/* One output for each assignment; NULL where it is DEFAULT. */
+/* Builds the select list entry for one assignment. DEFAULT becomes a NULL constant. */
 static enum kl_rc assigned_output(
     struct kl_binder *b, const PgQuery__ResTarget *r, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
     const PgQuery__Node *val;
@@ -343,7 +355,7 @@ static enum kl_rc assigned_output(
     return *ret ? KL_OK : kl_sql__no_room(err);
 }
 
-/* The name by which an item of FROM is known; NULL: none, or several. */
+/* Returns the alias or name of a FROM item, or NULL if it has none or is a join. */
 static const char *item_name(const PgQuery__Node *n) {
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_RANGE_VAR:

@@ -1,8 +1,10 @@
-/* The permissions, CHECK constraints and policies that UNDO obeys in one table: those of INSERT, UPDATE and DELETE
- * together, in one plan. */
+/* Binds the privileges, CHECK constraints and policies that apply to UNDO on one table. They are those of INSERT,
+ * UPDATE and DELETE, combined in one plan. */
 #include "sql/plan/undo.h"
 #include "sql/statement/write.h"
 
+/* Checks the caller's privileges on t and binds its policy filter for reads. If `writes` is true, also binds the CHECK
+ * constraints and the policy filters for writes. */
 static enum kl_rc bind_rules(
     struct kl_binder *b, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err) {
     const struct kl_session *s = b->ctx->session;
@@ -18,7 +20,7 @@ static enum kl_rc bind_rules(
     }
     struct kl_plan_write *w = p->write = KL_ARENA_NEW(&p->arena, struct kl_plan_write);
     KL_TRY(w != NULL ? kl_sql__bind_checks(b, w, err) : kl_sql__no_room(err));
-    /* The answer names each row, so the policies for SELECT count too. */
+    /* The result of UNDO identifies each row, so the SELECT policies also apply to every write. */
     p->guard = ret->delete_guard = w->insert_guard = w->update_guard = w->file_guard = ret->read_guard;
     const struct {
         struct kl_guard_use use;

@@ -1,16 +1,18 @@
-/* WITH x AS (INSERT .. RETURNING ..), y AS (SELECT ..) ..: a statement that changes rows in its WITH list, taken
- * apart into steps.
+/* Splits a statement whose WITH list modifies rows, such as WITH x AS (INSERT .. RETURNING ..), y AS (SELECT ..) ..,
+ * into steps.
  *
- * Each item that changes rows is a step of its own, then comes the rest. What RETURNING answers is a table for the
- * steps that follow, under the item's name (struct kl_given). Items that only read go in front of every step that
- * may name them. The engine runs all steps at one snapshot and commits them together. */
+ * Each data-modifying item becomes one step, and the main statement is the last step. The rows that a step returns are
+ * visible to later steps as a table with the item's name (struct kl_cte_result). Read-only items are prepended to every
+ * step that could reference them. The engine runs all steps on one snapshot and commits them together. */
 #include "sql/statement/statement.h"
 
 #define MAX_ITEMS 64
-#define MAX_NAME 63 /* bytes: where PostgreSQL's parser cuts the names that the steps read */
+/* PostgreSQL's parser truncates identifiers to this many bytes, so item names are truncated to match */
+#define MAX_NAME 63
 
 struct item {
-    struct kl_slice whole, name, body; /* whole: name to closing bracket; body: inside the brackets */
+    /* `whole` spans from the name to the closing parenthesis, and `body` is the text inside the parentheses */
+    struct kl_slice whole, name, body;
     struct kl_slice *cols;
     size_t n_cols;
     bool changes, star;
@@ -23,7 +25,7 @@ struct with {
     struct item items[MAX_ITEMS];
     size_t n;
     bool recursive;
-    struct kl_slice rest; /* the statement behind the list */
+    struct kl_slice rest; /* the main statement, which follows the WITH list */
 };
 
 static void next(struct with *w) { kl_sql__scan(&w->scan, &w->tok); }
@@ -58,7 +60,8 @@ static bool take_columns(struct with *w, struct item *i) {
     return closed;
 }
 
-/* At the opening bracket; moves behind the closing one. */
+/* Consumes the parenthesized body of a WITH item, and records whether it modifies rows. Returns false if the body is
+ * malformed. */
 static bool take_body(struct with *w, struct item *i) {
     static const char *const verbs[] = {"insert", "update", "delete"};
     const char *first = NULL, *last = NULL;
@@ -87,7 +90,8 @@ static bool take_body(struct with *w, struct item *i) {
     return true;
 }
 
-/* False: PostgreSQL's parser will say what is wrong with it. */
+/* Reads the WITH list into w->items. Returns false if it cannot, in which case the statement is left for PostgreSQL's
+ * parser to report any error. */
 static bool read_list(struct with *w) {
     next(w);
     if (!take_word(w, "with")) {
@@ -117,7 +121,8 @@ static bool read_list(struct with *w) {
     return w->tok.kind != KL_TOK_END;
 }
 
-/* The body with the reading items before it. */
+/* Builds the text of a step in the arena: a WITH list of the read-only items among the first `before` items, followed
+ * by `body`. */
 static struct kl_slice step_text(const struct with *w, size_t before, struct kl_slice body) {
     struct kl_buf text;
     const char *comma = w->recursive ? "WITH RECURSIVE " : "WITH ";
@@ -182,7 +187,7 @@ enum kl_rc kl_sql_given_table(const struct kl_sql_step *step, const struct kl_pl
     size_t n = w->n_returning;
     struct kl_sink_col cols[KL_ROW_MAX_COLS + 2];
     if (step->star && n > 2 && kl_slice_eq_str(w->ret_cols[n - 1].name, "_deleted")) {
-        n -= 2; /* inside a statement * stands for the columns that were declared */
+        n -= 2; /* inside a statement, * excludes _seq and _deleted */
     }
     if (n > KL_ROW_MAX_COLS || step->n_cols > n) {
         return kl_fail(err, KL_E_INVALID_SQL, "WITH query \"%.*s\" has %zu columns available but %zu columns specified",

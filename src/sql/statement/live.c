@@ -1,15 +1,15 @@
-/* The SELECT of a subscription, in one of two forms.
+/* Binds the SELECT of a subscription in one of two forms.
  *
- * Row by row (plan->live): one table, its columns or *, a condition that is evaluated natively for every change. ORDER
- * BY without LIMIT changes no row of the answer.
+ * Row by row (plan->live): the query selects columns or * from one table, and its condition is evaluated natively for
+ * every change. ORDER BY without LIMIT is allowed, because it does not affect which rows are in the result.
  *
- * Re-run (plan->query): any other SELECT runs again when something that it reads has changed; it is the plan that the
- * same SELECT has over HTTP. One that reads the clock also runs again as time passes. Refused is chance, which would
- * give another answer each time. */
+ * Re-run (plan->query): any other SELECT is executed again whenever data that it reads has changed, with the same plan
+ * that it would have over HTTP. A query that reads the clock is also re-run as time passes. Random functions are
+ * rejected, because they would produce a different result on every run. */
 #include "sql/exec/reads.h"
 #include "sql/statement/write.h"
 
-/* ---- row by row; KL_E_UNSUPPORTED: it has to be run again ---- */
+/* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */
 static enum kl_rc needs_rerun(struct kl_err *err) {
     return kl_fail(err, KL_E_UNSUPPORTED, "this is not kept up to date row by row");
 }
@@ -20,6 +20,8 @@ static bool reads_one_table(const PgQuery__SelectStmt *s) {
            s->from_clause[0]->node_case == PG_QUERY__NODE__NODE_RANGE_VAR && !s->with_clause;
 }
 
+/* Resolves the subscribed table, checks read access, brings its columns into scope and binds its policy filter. Returns
+ * KL_E_UNSUPPORTED for a view. */
 static enum kl_rc open_table(struct kl_binder *b, const PgQuery__RangeVar *v, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, v);
     struct kl_table *t;
@@ -49,7 +51,7 @@ static enum kl_rc add_col(
     ((int16_t *)live->cols)[live->n_cols] = (int16_t)col;
     ((struct kl_sink_col *)live->desc)[live->n_cols++] = desc;
     b->deleted_is_false = false;
-    enum kl_rc rc = kl_sql__bind_slot(b, col, &slot, err); /* for its place among the slots */
+    enum kl_rc rc = kl_sql__bind_slot(b, col, &slot, err); /* called only to allocate a slot for the column */
     b->deleted_is_false = true;
     return rc;
 }
@@ -63,13 +65,16 @@ static bool lists(const struct kl_plan_live *live, int col, struct kl_slice name
     return false;
 }
 
-/* Rows are objects: what is listed twice, as in SELECT *, id, is there once. */
+/* Adds an output column unless it is already present under the same name. Rows are sent as objects, so a repeated
+ * column, as in SELECT *, id, appears once. */
 static enum kl_rc add_once(
     struct kl_binder *b, struct kl_plan_live *live, int col, const char *alias, struct kl_err *err) {
     struct kl_slice name = alias && alias[0] ? kl_slice_str(alias) : kl_sql__sink_col(b->table, col).name;
     return lists(live, col, name) ? KL_OK : add_col(b, live, col, alias, err);
 }
 
+/* Adds the output columns for one select list entry. Returns KL_E_UNSUPPORTED unless the entry is * or a plain
+ * column. */
 static enum kl_rc listed_column(
     struct kl_binder *b, const PgQuery__ResTarget *r, struct kl_plan_live *live, struct kl_err *err) {
     const PgQuery__ColumnRef *ref;
@@ -113,9 +118,9 @@ static enum kl_rc bind_columns(
     return add_once(b, live, KL_COL_SEQ, NULL, err);
 }
 
-/* ---- its order ---- */
+/* ---- ORDER BY of row-by-row subscriptions ---- */
 
-/* The column at a place of the select list, from 1 on. */
+/* Resolves a 1-based position in the select list, as in ORDER BY 2, to a column of the table. */
 static enum kl_rc placed_column(
     struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__AConst *place, int *ret, struct kl_err *err) {
     int given = place->ival ? place->ival->ival : 0, at = given, declared = (int)b->table->n_cols;
@@ -135,7 +140,7 @@ static enum kl_rc placed_column(
         err, KL_E_EXEC, kl_sql__at(b, place->location), "ORDER BY position %d is not in select list", given);
 }
 
-/* The output column that a key means; one more if the query does not select it. */
+/* Resolves a sort key to an output column. Adds a hidden column if the query does not select the key. */
 static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__Node *key,
     struct kl_plan_live *live, struct kl_live_order *ret, struct kl_err *err) {
     int col;
@@ -162,7 +167,8 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
     return add_col(b, live, col, NULL, err);
 }
 
-/* Clients order the rows they keep. By expressions they cannot: these are only checked. */
+/* Binds ORDER BY, which the client applies to the rows that it holds. Clients cannot sort by expressions, so if any key
+ * is an expression, it is only validated and the plan gets no order. */
 static enum kl_rc bind_order(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan_live *live, struct kl_err *err) {
     struct kl_live_order *order;
@@ -182,7 +188,8 @@ static enum kl_rc bind_order(
     }
     b->plan->order = order;
     b->plan->n_order = n == s->n_sort_clause ? n : 0;
-    return names_repeat(live) ? needs_rerun(err) : KL_OK; /* whose results number them */
+    /* a re-run result disambiguates duplicate column names by numbering them */
+    return names_repeat(live) ? needs_rerun(err) : KL_OK;
 }
 
 static enum kl_rc bind_filter(
@@ -211,6 +218,8 @@ static bool has_whole_key(const struct kl_table *t, const struct kl_plan_live *l
     return t->n_pk > 0 && found == t->n_pk;
 }
 
+/* Binds s as a row-by-row subscription into plan->live. Returns KL_E_UNSUPPORTED if the query does not have that
+ * form. */
 static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_plan_live *live = KL_ARENA_NEW(b->eb.arena, struct kl_plan_live);
     if (!live) {
@@ -226,7 +235,8 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     live->slots = b->slots;
     live->n_slots = b->n_slots;
     live->keyed = has_whole_key(b->table, live);
-    /* Columns flagged as primary key tell rows apart. Without the whole of it only `_seq` does. */
+    /* Clients identify rows by the columns that are flagged as the primary key. Unless the whole key is selected, only
+     * _seq identifies a row. */
     struct kl_sink_col *desc = (struct kl_sink_col *)live->desc;
     for (size_t i = 0; i < live->n_cols; i++) {
         desc[i].flags |= live->cols[i] == KL_COL_SEQ ? KL_COL_UNIQUE : 0;
@@ -248,7 +258,7 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     return KL_OK;
 }
 
-/* ---- re-run ---- */
+/* ---- Re-run subscriptions ---- */
 static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
     if (p->uses & KL_USES_CHANCE) {
         return kl_fail(err, KL_E_UNSUPPORTED, "A subscription cannot use functions that give another value each time");
@@ -256,7 +266,8 @@ static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Whether the clock says no more than that a time of the row has to be later: at > NOW() - INTERVAL '1 hour'. */
+/* Returns true if the filter uses the clock only as a lower bound on a time in the row, as in at > NOW() - INTERVAL '1
+ * hour'. */
 static bool is_window(const struct kl_expr *filter) {
     bool is = filter->kind == KL_EXPR_KIND_LOGIC && filter->op == KL_EXPR_AND;
     for (uint32_t i = 0; is && i < filter->n_args; i++) {
@@ -286,7 +297,8 @@ static bool reads_window(const struct kl_select *s) {
     return is;
 }
 
-/* Where the whole primary key stands among the output columns of a query over one table. */
+/* Sets plan->row_key to the output positions of the primary key columns, if the single-table query selects all of
+ * them. */
 static enum kl_rc find_row_key(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
     const struct kl_table *t = b->table;
@@ -296,7 +308,8 @@ static enum kl_rc find_row_key(
         return kl_sql__no_room(err);
     }
     for (size_t k = 0; k < t->n_pk; k++) {
-        for (size_t i = 0; i < s->n_target_list; i++) { /* the first * has every column */
+        for (size_t i = 0; i < s->n_target_list; i++) {
+            /* the search stops at the first *, which includes every column */
             const PgQuery__ColumnRef *ref = NULL;
             int col;
             bool star = kl_pg__is_star(s->target_list[i]->res_target->val, &ref);
@@ -327,9 +340,11 @@ static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, stru
     return KL_OK;
 }
 
+/* Binds s as a re-run subscription into plan->query, and determines its sort order and row key. */
 static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
-    /* * is without _seq: clients take it for the order of events, which that of such rows is not */
+    /* Exclude _seq from *, because clients interpret _seq as the order of events, which is not true for re-run
+     * results. */
     struct kl_query_input again = *in;
     PgQuery__SelectStmt ordered = *s;
     again.declared = true;
@@ -350,7 +365,7 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;
-    /* Each row of the answer is one of a table's, and of no other. */
+    /* A row key exists only if each result row corresponds to a distinct row of a single table. */
     struct kl_binder b = {.ctx = ctx};
     if (!reads_one_table(s) || plan->query->uses & KL_USES_SETS) {
         return KL_OK;
@@ -381,6 +396,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
-    plan->has_row_seq = rc == KL_OK && s->n_target_list > 0; /* only the clock prevents following rows one by one */
+    /* set if the query has the row-by-row form and must be re-run only because it reads the clock */
+    plan->has_row_seq = rc == KL_OK && s->n_target_list > 0;
     return bind_rerun(ctx, in, s, plan, err);
 }

@@ -1,15 +1,15 @@
-/* What a client needs to sort the rows of a subscription: the output column of each key of its ORDER BY. A key that is
- * not selected gets a hidden column.
+/* Computes the information that a client needs to sort the rows of a subscription: the output column for each ORDER BY
+ * key. A key that is not selected gets a hidden column.
  *
- * Keys that no column can be given for leave the order out as a whole: those of DISTINCT that the list spells
- * otherwise, and expressions over rows that are told one by one. */
+ * If any key cannot be mapped to a column, no order is sent at all. This happens for keys of a DISTINCT query that are
+ * spelled differently in the select list, and for expressions in row-by-row subscriptions. */
 #include "sql/statement/write.h"
 
 #include <stdio.h>
 
 #define NAME_BYTES 24
 
-/* The name in `ORDER BY name`, or NULL. */
+/* Returns the name if the sort key is an unqualified column name, and NULL otherwise. */
 static const char *bare_name(const PgQuery__Node *n) {
     return n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields == 1
                ? kl_pg__string(n->column_ref->fields[0])
@@ -30,16 +30,18 @@ enum kl_rc kl_sql__order_new(
     return KL_OK;
 }
 
-/* ---- queries that run again ---- */
+/* ---- Re-run subscriptions ---- */
 
-/* * has the columns of every table, t.* those of one. */
+/* Returns true if this star covers all columns of the FROM clause. A bare * always does, and t.* does only if there is
+ * a single table. */
 static bool has_all(const PgQuery__SelectStmt *s, const PgQuery__ColumnRef *star) {
     return star->n_fields == 1 ||
            (s->n_from_clause == 1 && s->from_clause[0]->node_case == PG_QUERY__NODE__NODE_RANGE_VAR);
 }
 
-/* Without a star before it a column has the place of its expression. With one its name finds it: the columns of a star
- * keep theirs, and a bare name in ORDER BY belongs to one of them only. */
+/* Looks for the output column that a bare name in ORDER BY refers to, and returns true if there is one. A column that
+ * is not preceded by a * is identified by its position. Otherwise it is identified by name, which is safe because the
+ * columns of a * keep their names and a name in ORDER BY must be unambiguous. */
 static bool find_output(const PgQuery__SelectStmt *s, const char *name, struct kl_live_order *ret) {
     bool star = s->op != PG_QUERY__SET_OPERATION__SETOP_NONE, all = star;
     for (size_t i = 0; i < s->n_target_list; i++) {
@@ -55,7 +57,7 @@ static bool find_output(const PgQuery__SelectStmt *s, const char *name, struct k
         }
     }
     ret->name = kl_slice_str(name);
-    return all && name[0] != '_'; /* a star is without _seq and _deleted */
+    return all && name[0] != '_'; /* a * does not include _seq and _deleted */
 }
 
 static bool same_column(const PgQuery__Node *a, const PgQuery__Node *b) {
@@ -68,7 +70,8 @@ static bool same_column(const PgQuery__Node *a, const PgQuery__Node *b) {
     return same;
 }
 
-/* t.a in ORDER BY, and in the list with no star before it. */
+/* Looks for a qualified sort key such as t.a among the select list entries before the first *. If it is found, records
+ * its position and returns true. */
 static bool find_column(const PgQuery__SelectStmt *s, const PgQuery__Node *key, struct kl_live_order *ret) {
     for (size_t i = 0; i < s->n_target_list && !kl_pg__is_star(s->target_list[i]->res_target->val, NULL); i++) {
         if (same_column(key, s->target_list[i]->res_target->val)) {
@@ -104,7 +107,7 @@ enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, str
     if (!list) {
         return kl_sql__no_room(err);
     }
-    if (n > 0) { /* SELECT FROM t has none */
+    if (n > 0) { /* the select list may be empty, as in SELECT FROM t */
         memcpy(list, s->target_list, n * sizeof(*list));
     }
     for (size_t i = 0; i < s->n_sort_clause; i++) {

@@ -1,8 +1,9 @@
-/* A SELECT as a plan: native where it can be, else DuckDB's. */
+/* Plans a SELECT for the native executor if possible, and otherwise for DuckDB. */
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/write.h"
 
-/* The guard of each table; it chooses the path where the statement's own conditions have not. */
+/* Binds the policy filter for each scan of a DuckDB plan. If the statement's own conditions would read the whole table,
+ * the policy filter may provide a narrower access path. */
 static enum kl_rc guard_scans(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
     for (size_t i = 0; i < plan->duck->n_scans; i++) {
         struct kl_plan_scan *scan = &plan->duck->scans[i];
@@ -34,7 +35,8 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     return rc == KL_OK ? guard_scans(ctx, plan, err) : rc;
 }
 
-/* Joins, subqueries and groups may turn out to be about many rows. What DuckDB cannot run goes without. */
+/* Attaches a DuckDB plan as a fallback to a native plan with joins, subqueries or grouping, which may turn out to
+ * process many rows. If DuckDB cannot run the query, the plan has no fallback. */
 static void add_stand_in(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
     bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
@@ -51,7 +53,8 @@ static void add_stand_in(
     }
 }
 
-/* Whatever is wrong with it, DuckDB's printer has the last word: each error then has one wording. */
+/* Tries to bind the query with native joins. Unless the native executor is forced, any error becomes KL_E_UNSUPPORTED,
+ * so that the DuckDB printer reports it and each error has a single wording. */
 static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -61,7 +64,8 @@ static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query
     KL_TRY(kl_sql__plan_dup(plan, inferred, &before, err));
     kl_sql__binder_init(&b, ctx, in, plan);
     enum kl_rc rc = kl_sql__bind_joins(&b, s, err);
-    if (rc != KL_OK && inferred.len > 0) { /* the printer may find better types for the parameters */
+    if (rc != KL_OK && inferred.len > 0) {
+        /* restore the inferred parameter types, because the DuckDB printer may infer better ones */
         memcpy(in->inferred, before.ptr, before.len);
     }
     return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
@@ -76,13 +80,14 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     if (kl_sql__is_vector_search(s)) {
         return kl_sql__plan_vector_search(ctx, in, s, plan, err);
     }
-    /* FOR UPDATE and FOR SHARE ask for what every transaction has here: it is alone with its rows. */
+    /* FOR UPDATE and FOR SHARE are ignored, because serializable transactions already provide their guarantees. */
     kl_sql__binder_init(&b, ctx, in, plan);
     if (kl_sql__asks_deleted(s) && !in->internal) {
-        /* Deleted rows that are still kept. Only the native executor can read them. */
+        /* The query requests deleted rows that are still retained. Only the native executor can read them. */
         b.tombstones = true;
         KL_TRY(kl_sql__bind_select(&b, s, err));
-        if (plan->guard != NULL) { /* who joins a room would read what was deleted before */
+        if (plan->guard != NULL) {
+            /* otherwise a user who joins a chat room, for example, could read messages that were deleted earlier */
             return kl_fail(err, KL_E_PERMISSION_DENIED, "policies open no deleted rows of table %s: leave _deleted out",
                 b.table->qualified.ptr);
         }
@@ -97,7 +102,7 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     if (rc == KL_E_UNSUPPORTED && !duck && !in->internal) {
         rc = bind_joins(ctx, in, s, plan, err);
     }
-    if (rc == KL_OK && duck) { /* the native binder has checked it; DuckDB runs it */
+    if (rc == KL_OK && duck) { /* the native binder has validated the query, but DuckDB was requested to run it */
         return bind_duck(ctx, in, s, plan, err);
     }
     if (rc == KL_OK) {

@@ -1,6 +1,7 @@
-/* From text over PostgreSQL's parser to a plan: one function a kind of statement. */
+/* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
 #include "sql/statement/write.h"
 
+/* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */
 static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;

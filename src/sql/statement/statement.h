@@ -1,25 +1,30 @@
-/* Statements of PostgreSQL's grammar: SELECT, INSERT, UPDATE, DELETE, TRUNCATE. */
+/* Binds the statements that PostgreSQL's parser reads: SELECT, INSERT, UPDATE, DELETE and TRUNCATE. The functions may
+ * be called on any thread. */
 #ifndef KL_SQL_STATEMENT_STATEMENT_H
 #define KL_SQL_STATEMENT_STATEMENT_H
 
 #include "sql/bind/bind.h"
 
-/* The statement in in->text as a plan; with ctx->live that of a subscription. */
+/* Parses and binds the statement in in->text. If ctx->live is set, the result is a subscription plan. On success, the
+ * caller owns a reference to the plan in *ret. */
 enum kl_rc kl_sql__bind_query(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan **ret, struct kl_err *err);
 
-/* A statement that changes rows in its WITH list, as steps that follow each other; ret_n 0: it is none. The last step
- * is what is left of it. (data_cte.c) */
+/* One step of a statement whose WITH list modifies rows (data_cte.c). Each data-modifying WITH item is a step, and the
+ * main statement is the last step. */
 struct kl_sql_step {
-    struct kl_slice name;        /* of the item; empty: the last */
-    const struct kl_slice *cols; /* names given to its columns */
+    struct kl_slice name;        /* name of the WITH item; empty for the last step */
+    const struct kl_slice *cols; /* column names declared for the WITH item */
     size_t n_cols;
-    bool star;            /* its RETURNING ends with * */
-    struct kl_slice text; /* a statement; in the arena */
+    bool star;            /* true if the item's RETURNING list ends with * */
+    struct kl_slice text; /* the step as a complete statement, allocated in the arena */
 };
+/* Splits a statement whose WITH list modifies rows into steps that run in order. The steps are allocated in `arena`.
+ * Sets *ret_n to 0 for any other statement. */
 enum kl_rc kl_sql_steps(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_sql_step **ret, size_t *ret_n, struct kl_err *err);
-/* What the step's RETURNING answers, as a table with this id and one reference. */
+/* Creates a table definition with this ID for the rows that the step's RETURNING clause produces. The caller owns one
+ * reference to *ret. */
 enum kl_rc kl_sql_given_table(const struct kl_sql_step *step, const struct kl_plan_write *w, uint32_t id,
     struct kl_table **ret, struct kl_err *err);
 

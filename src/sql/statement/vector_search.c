@@ -1,8 +1,10 @@
-/* SELECT row_id, score FROM vector_search('ns.table', 'column', query [, top_k])
+/* Rewrites the query
  *
- * is another way to write ORDER BY a distance with a LIMIT, and becomes just that: a SELECT over the table, by the
- * metric of the column's vector index, or by cosine where it has none. row_id is the primary key as text; score is
- * higher the nearer a row is: the cosine, the inner product, or the negative square of the Euclidean distance. */
+ *   SELECT row_id, score FROM vector_search('ns.table', 'column', query [, top_k])
+ *
+ * as a SELECT over the table that is ordered by distance and has a LIMIT. The distance uses the metric of the column's
+ * vector index, or cosine if there is no index. row_id is the primary key as text. score is higher for nearer rows: it
+ * is the cosine similarity, the inner product, or the negated squared Euclidean distance. */
 #include "sql/statement/write.h"
 #include "types/types.h"
 
@@ -12,7 +14,7 @@ struct search {
     struct kl_table *table;
     int col;
     const PgQuery__FuncCall *call;
-    struct kl_buf query; /* the third argument as SQL */
+    struct kl_buf query; /* the query vector (the third argument) as SQL text */
     struct kl_err *err;
 };
 
@@ -33,6 +35,8 @@ static const PgQuery__FuncCall *call_of(const PgQuery__SelectStmt *s) {
 
 bool kl_sql__is_vector_search(const PgQuery__SelectStmt *s) { return call_of(s) != NULL; }
 
+/* Resolves the table and column arguments into *s. The column must be an EMBEDDING, and the table must be readable and
+ * have a single-column primary key. */
 static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
     const char *id = kl_pg__text_const(s->call->args[0]), *col = kl_pg__text_const(s->call->args[1]);
     const char *dot = id ? strchr(id, '.') : NULL;
@@ -57,7 +61,7 @@ static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
                : kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search needs a table with a primary key of one column");
 }
 
-/* A text, ARRAY[...] of numbers, or a parameter. */
+/* Writes the query vector to s->query as SQL. It may be a string, an ARRAY[...] of numbers, or a parameter. */
 static enum kl_rc put_query(struct search *s) {
     const PgQuery__Node *n = s->call->args[2];
     const char *text = kl_pg__text_const(n);
@@ -102,7 +106,8 @@ static enum kl_metric metric_of(const struct search *s) {
     return KL_METRIC_COSINE;
 }
 
-/* One output column, by name; NULL: it has none such. */
+/* Appends the expression for the output column `name`, or the plain distance if `name` is empty. Returns `name`, or
+ * NULL if there is no such column. */
 static const char *output(const struct search *s, const char *name, struct kl_buf *out) {
     static const char *const scores[] = {
         [KL_METRIC_COSINE] = "1 - (", [KL_METRIC_L2] = "0 - power(", [KL_METRIC_DOT] = "0 - ("};
@@ -127,6 +132,7 @@ static const char *output(const struct search *s, const char *name, struct kl_bu
     return name;
 }
 
+/* Appends the select list of the rewritten query. Only row_id, score and * may be selected. */
 static enum kl_rc put_outputs(const struct search *s, const PgQuery__SelectStmt *from, struct kl_buf *out) {
     for (size_t i = 0; i < from->n_target_list; i++) {
         const PgQuery__ResTarget *t = from->target_list[i]->res_target;
@@ -164,6 +170,7 @@ static enum kl_rc put_count(const struct search *s, struct kl_buf *out) {
     return KL_OK;
 }
 
+/* Validates the vector_search query, and writes the equivalent SELECT to `out` as a NUL-terminated string. */
 static enum kl_rc put_select(
     const struct kl_sql_ctx *ctx, struct search *s, const PgQuery__SelectStmt *from, struct kl_buf *out) {
     if (s->call->n_args < 3 || s->call->n_args > 4) {
@@ -201,7 +208,7 @@ enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct
     struct search search = {.call = call_of(s), .err = err};
     struct kl_buf text = {0};
     PgQuery__ParseResult *tree = NULL;
-    if (!in->plain) { /* its literals have to be seen */
+    if (!in->plain) { /* the rewrite needs the literal arguments, which a fingerprint has replaced with parameters */
         return kl_fail(err, KL_E_UNSUPPORTED, "vector_search is planned as written");
     }
     enum kl_rc rc = put_select(ctx, &search, s, &text);

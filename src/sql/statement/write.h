@@ -1,58 +1,73 @@
-/* Shared by the files of statement/: each kind of statement, and the parts that several of them have. */
+/* Internal declarations of statement/: the binder for each kind of statement, and the parts that several of them share.
+ * Results are allocated in the plan's arena unless a function creates a plan of its own. */
 #ifndef KL_SQL_STATEMENT_WRITE_H
 #define KL_SQL_STATEMENT_WRITE_H
 
 #include "sql/bind/binder.h"
 #include "sql/statement/statement.h"
 
-/* ---- the statements ---- */
+/* ---- Statements ---- */
+/* Binds an INSERT into b->plan. */
 enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, struct kl_err *err);
+/* Binds an UPDATE into b->plan. */
 enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, struct kl_err *err);
+/* Binds a DELETE into b->plan. */
 enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, struct kl_err *err);
+/* Binds a TRUNCATE of one table into b->plan, as a DELETE plan with `truncate` set. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err);
-/* A SELECT: fills the plan, kind SELECT or DUCK. */
+/* Binds a SELECT into an existing plan, whose kind becomes KL_PLAN_SELECT or KL_PLAN_DUCK. */
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err);
-/* The same as a plan of its own, and one inside a writing statement, over its values; that in any order unless it says
- * one. */
+/* Binds a SELECT into a new plan. On success, the caller owns a reference to *ret. */
 enum kl_rc kl_sql__new_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan **ret, struct kl_err *err);
+/* Binds a SELECT inside a write statement into a new plan that uses the same parameter values. Its rows may come in any
+ * order unless it has ORDER BY. On success, the caller owns a reference to *ret. */
 enum kl_rc kl_sql__bind_subplan(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_plan **ret, struct kl_err *err);
-/* The SELECT of a subscription: fills the plan, kind SUBSCRIBE. */
+/* Binds the SELECT of a subscription into an existing plan, whose kind becomes KL_PLAN_SUBSCRIBE. */
 enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err);
-/* live_order.c: the directions of its ORDER BY; for a query that runs again all of plan->order, which may add hidden
- * columns to s, a copy. */
+/* Allocates one entry for each ORDER BY key of s, and sets only its direction and NULL ordering (live_order.c). */
 enum kl_rc kl_sql__order_new(
     const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err);
+/* Computes plan->order for a subscription whose query is re-run. May add hidden columns to the select list of s, which
+ * must therefore be a copy. */
 enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
 /* Returns a select list entry for `key`, named _order_<number>, or NULL if the arena is full. */
 PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number);
-/* Views and system tables are closed, then the role. verb: "insert". */
-enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err); /* a value other than DEFAULT */
+/* Fails if the column is GENERATED ALWAYS, and therefore cannot be assigned a value other than DEFAULT. */
+enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err);
+/* Checks that the caller may write to t. Views and system tables are rejected before the role is checked. `verb` names
+ * the operation in error messages, for example "insert". */
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err);
 
 /* ---- bind_returning.c, bind_conflict.c ---- */
-/* Makes plan->write, with the CHECK constraints and the DEFAULTs of what is written. plan->kind is set. */
+/* Creates plan->write and, except for DELETE, binds the table's CHECK constraints and DEFAULTs. plan->kind must already
+ * be set. */
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err);
-/* After all else, when it is known whether the statement reads its table (bind_guards.c). */
+/* Binds the policy filters of a write. Must be called after all clauses are bound, when it is known whether the
+ * statement reads its table (bind_write_policies.c). */
 enum kl_rc kl_sql__bind_guards(struct kl_binder *b, struct kl_err *err);
+/* Binds a RETURNING list into plan->write. Does nothing if n is 0. */
 enum kl_rc kl_sql__bind_returning(struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_err *err);
+/* Binds the ON CONFLICT clause of an INSERT: its target key, and any DO UPDATE assignments and condition. */
 enum kl_rc kl_sql__bind_conflict(
     struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict **ret, struct kl_err *err);
-/* SET lists: the columns, each once and none of the key; what one of them is given, out of (a, b) =
- * (1, 2) too; all of it as native expressions, NULL for DEFAULT. */
+/* Resolves the targets of a SET list to column indexes. Rejects system columns and columns that are assigned twice. */
 enum kl_rc kl_sql__bind_set_cols(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, uint16_t **ret, struct kl_err *err);
+/* Sets *ret to the expression that one SET item assigns. For (a, b) = (1, 2), that is the matching element of the row.
+ * For (a, b) = (SELECT ..), it is the unchanged multiple-assignment node. */
 enum kl_rc kl_sql__set_value(
     struct kl_binder *b, const PgQuery__ResTarget *r, const PgQuery__Node **ret, struct kl_err *err);
+/* Binds the values of a SET list as native expressions. The entry for DEFAULT is NULL. */
 enum kl_rc kl_sql__bind_set_exprs(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, const struct kl_expr ***ret, struct kl_err *err);
 
 /* ---- bind_source.c ---- */
-/* What UPDATE and DELETE have in common. */
+/* The clauses that UPDATE and DELETE have in common. */
 struct kl_change_parts {
-    const char *verb; /* UPDATE */
+    const char *verb; /* "UPDATE" or "DELETE", for error messages */
     const PgQuery__RangeVar *relation;
     PgQuery__Node **set, **from;
     size_t n_set, n_from;
@@ -61,15 +76,19 @@ struct kl_change_parts {
     PgQuery__Node **returning;
     size_t n_returning;
 };
-/* The query of INSERT ... SELECT, in which * leaves out _seq and _deleted; and its width. */
+/* Builds the source query of an INSERT, in which * excludes _seq and _deleted. Sets *ret_width to its number of
+ * columns. */
 enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt *s, const struct kl_plan_insert *ins,
     PgQuery__SelectStmt **ret, size_t *ret_width, struct kl_err *err);
-/* SELECT target._seq, assignments FROM target, others WHERE ... */
+/* Builds the query that finds the rows of an UPDATE or DELETE and computes their new values:
+ *   SELECT target._seq, assignments FROM target, other tables WHERE ... */
 enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
     PgQuery__SelectStmt **ret, struct kl_err *err);
 
 /* ---- vector_search.c: SELECT .. FROM vector_search(..) ---- */
+/* Returns true if the only FROM item of s is a call of vector_search(). */
 bool kl_sql__is_vector_search(const PgQuery__SelectStmt *s);
+/* Rewrites a vector_search() query as ORDER BY a distance with a LIMIT, and binds that into `plan`. */
 enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
     const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err);
 
