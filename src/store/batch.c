@@ -1,50 +1,49 @@
-/* A batch: the writer's changes so far, readable as if they were committed.
+/* Batches: uncommitted changes that can be read as if they were committed.
  *
- * The changes stand in one buffer, in the format of RocksDB's own write batch, so that a commit
- * hands them over as they are:
+ * The changes are stored in one buffer in the format of RocksDB's write batch, so a commit needs no conversion:
  *
- *   u64 sequence (0; the write fills it in) | u32 number of operations | operations
+ *   u64 sequence (0; RocksDB sets it) | u32 number of operations | operations
  *   put:     u8 5 | varint family | varint length, key | varint length, value
  *   delete:  u8 4 | varint family | varint length, key
- *   range:   u8 14 | varint family | varint length, first key | varint length, key after the last
+ *   range:   u8 14 | varint family | varint length, inclusive start | varint length, exclusive end
  *
- * Beside it an array of what each operation is and where its key and value are, and a hash table of
- * chains over it, newest operation first: a look-up costs one hash, a write appends, a rollback
- * cuts off. The table takes operations in when somebody looks for one, which a long INSERT may
- * never do. Order is made when somebody iterates (overlay.c).
+ * A separate array records the kind of each operation and the offsets of its key and value. A chained hash table
+ * indexes the array, newest operation first, so a lookup computes one hash, a write appends and a rollback truncates.
+ * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
+ * when an iterator is created (overlay.c).
  *
- * Belongs to one thread. Writes cannot fail: a batch is memory, and its size is bounded by the
- * commands let into it. */
+ * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
+ * commands that are admitted to it. */
 #include "store/internal.h"
 #include <stdlib.h>
 
 #define PUT 5
 #define DELETE 4
 #define DELETE_RANGE 14
-/* A batch that grew beyond this gives its memory back when it is cleared. */
+/* A batch that has grown beyond these limits frees its memory when it is cleared. */
 #define KEEP_BYTES ((size_t)1 << 20)
 #define KEEP_OPS 8192
 
 struct save_point {
     size_t n_ops, len;
-    size_t times; /* set here without a write in between */
+    size_t times; /* number of save points set at this position with no write in between */
 };
 
 struct kl_batch {
     struct kl_store *store;
-    struct kl_snapshot *snap; /* below the batch; NULL: the newest state */
+    struct kl_snapshot *snap; /* snapshot that reads fall back to, or NULL for the latest state */
     char *rep;
     size_t len, cap;
     struct kl_batch__op *ops;
     size_t n_ops, cap_ops;
-    uint32_t *heads; /* per hash: 1 + index of the newest operation, 0 for none */
-    size_t n_heads;  /* a power of two */
-    size_t n_linked; /* operations that the table has: ops[0..n_linked) */
+    uint32_t *heads; /* for each bucket, 1 + index of its newest operation, or 0 if it is empty */
+    size_t n_heads;  /* number of buckets; a power of two */
+    size_t n_linked; /* ops[0..n_linked) are in the hash table */
     struct save_point *saves;
     size_t n_saves, cap_saves;
-    struct kl_bulk *bulk; /* which the commit takes along; borrowed */
-    size_t bulk_op;       /* the operation that names it */
-    size_t range_op;      /* 1 + index of a range; 0, or something else there: none */
+    struct kl_bulk *bulk; /* large commit attached to this batch, or NULL; borrowed */
+    size_t bulk_op;       /* index of the operation that writes the large commit's record */
+    size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
 };
 
 static void start(struct kl_batch *b) {
@@ -153,7 +152,8 @@ static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t 
     return p + s.len;
 }
 
-/* Without the value's bytes, for which there is room; value_len < 0: a deletion. */
+/* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
+ * value_len makes the operation a deletion. */
 static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
     size_t most = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
     KL_ASSERT(most < UINT32_MAX);
@@ -199,11 +199,12 @@ void kl_batch_del_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) {
 }
 
 void kl_batch_del_range(struct kl_batch *b, enum kl_cf cf, struct kl_slice from, struct kl_slice to) {
-    static const char end[] = "\xff\xff\xff\xff\xff\xff\xff\xff"; /* no key begins so */
+    static const char end[] = "\xff\xff\xff\xff\xff\xff\xff\xff"; /* sorts after every real key */
     struct kl_slice until = to.len > 0 ? to : kl_slice(end, sizeof(end) - 1);
     int order = kl_slice_cmp(from, until);
     KL_ASSERT(order <= 0);
-    if (order == 0) { /* RocksDB counts an empty range when it writes, but not when it recovers: see tail.c */
+    if (order == 0) {
+        /* Skip empty ranges: RocksDB assigns them a position when it writes, but not when it recovers (see tail.c). */
         return;
     }
     size_t at = b->len;
@@ -218,7 +219,7 @@ bool kl_batch__has_range(const struct kl_batch *b) {
     return b->range_op > 0 && b->range_op <= b->n_ops && b->ops[b->range_op - 1].range;
 }
 
-/* ---- taking over ---- */
+/* ---- copying operations between batches ---- */
 static void take_number(char *end, const struct kl_snowflake_block *seqs) {
     uint64_t be;
     memcpy(&be, end - sizeof(be), sizeof(be));
@@ -284,7 +285,7 @@ struct kl_store *kl_batch__store(const struct kl_batch *b) {
 }
 
 static void cut_off(struct kl_batch *b, size_t n_ops, size_t len) {
-    while (b->n_linked > n_ops) { /* the newest operation is always the head of its chain */
+    while (b->n_linked > n_ops) { /* the newest operation is always the head of its hash chain */
         const struct kl_batch__op *op = &b->ops[--b->n_linked];
         *head_of(b, op->hash) = op->chain;
     }
@@ -311,7 +312,8 @@ void kl_batch_clear(struct kl_batch *b) {
 
 void kl_batch_save_point(struct kl_batch *b) {
     struct save_point *last = b->n_saves > 0 ? &b->saves[b->n_saves - 1] : NULL;
-    if (last && last->n_ops == b->n_ops) { /* who never writes must not fill memory with them */
+    if (last && last->n_ops == b->n_ops) {
+        /* count repeats, so that commands that write nothing do not grow the array */
         last->times++;
         return;
     }
@@ -362,7 +364,8 @@ static int by_key(const void *a, const void *b, void *batch) {
     return order != 0 ? order : x < y ? -1 : x > y;
 }
 
-/* A range deletion stays between what is before it and what is after it. */
+/* Sorts each run of operations between range deletions separately, so that no operation moves across a range
+ * deletion. */
 static void sort_between_ranges(const struct kl_batch *b, const struct kl_batch__op **order) {
     size_t from = 0;
     for (size_t i = 0; i <= b->n_ops; i++) {

@@ -1,26 +1,28 @@
 /* Large commits.
  *
- * As one write of the store, 300,000 rows hold up every other commit for a second: they go through the log and the
- * memtables. So a large batch is written to table files first, while others commit, and its commit takes these into the
- * database as they are, which takes milliseconds whatever they hold.
+ * Writing 300,000 rows through the write-ahead log and the memtables blocks all other commits for a second. A large
+ * batch is therefore written to table files first, concurrently with other commits. Its commit ingests those files into
+ * the database, which takes milliseconds regardless of their size.
  *
- *   kl_bulk_new       for each family and table that the batch has much of: table files, which overlap with those of
- *                     nobody else. Beside them one file with the same operations, for a restart. All is synced
- *   kl_store_commit   1. nobody else commits, and all who read the latest state see the one from before (latest.c)
- *                     2. a synced write of the few other operations, and of a record that names the bulk: from here on
- *                        it is committed
- *                     3. the table files come into one family after the other
- *                     4. a synced write removes the record, and all is seen at once
- *   kl_store_open     finds the record after a crash between 2 and 4, and writes the operations. Those that are there
- *                     already do not change by that, since nobody has committed anything behind them
+ *   kl_bulk_new       For each column family and table with many operations, writes table files that do not overlap
+ *                     those of other large commits. Also writes the same operations to an operations file, for
+ *                     recovery. All files are synced.
+ *   kl_store_commit   1. Blocks other commits, and directs reads of the latest state to a snapshot (latest.c).
+ *                     2. Writes and syncs the few remaining operations and a record that names the large commit.
+ *                        This is the commit point.
+ *                     3. Ingests the table files, one column family at a time.
+ *                     4. Deletes the record with a synced write, and makes everything visible at once.
+ *   kl_store_open     Finds the record after a crash between steps 2 and 4, and replays the operations file.
+ *                     Replaying operations that were already ingested is harmless, because nothing was committed
+ *                     after them.
  *
- * Files, in the folder "bulk" of the database:
+ * The files are in the "bulk" directory of the database:
  *
- *   NUMBER.ops             pieces: u32 length | u64 XXH3 of what follows | a batch as RocksDB reads it
- *   NUMBER-FAMILY-N.sst
+ *   NUMBER.ops             a series of pieces: u32 length | u64 XXH3 of the batch | batch in RocksDB's format
+ *   NUMBER-FAMILY-N.sst    table files
  *
- * Where the log has the record, tail.c reads the operations out of their file, which therefore stays as long as the
- * log. */
+ * When tail.c finds the record in the write-ahead log, it reads the operations from the operations file. That file is
+ * therefore retained as long as the log. */
 #include "store/internal.h"
 #include "os/os.h"
 
@@ -34,25 +36,27 @@
 #include <xxhash.h>
 
 #define FOLDER "bulk"
-#define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size is large however few rows it has */
-#define FEW 20                         /* this part of a large batch is too little for a file of one table and family */
+#define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size is large even if it has few rows */
+/* a table gets its own file if it has at least 1/RUN_DIVISOR of the operations or bytes that make a batch large */
+#define FEW 20
 #define TABLE_BYTES ((uint64_t)32 << 20)
 #define PIECE_BYTES ((size_t)1 << 20)
-#define PIECE_MAX ((size_t)64 << 20) /* one operation may be large */
+/* limit when reading a piece; a single large operation can make it exceed PIECE_BYTES */
+#define PIECE_MAX ((size_t)64 << 20)
 #define PIECE_HEAD 12
 
 enum state {
     WRITTEN,
-    RECORDED, /* or about to be: a restart may need the file of operations */
+    RECORDED, /* the record is on disk or about to be written, so recovery may need the operations file */
     COMMITTED,
 };
 struct kl_bulk {
     struct kl_store *store;
     uint64_t number;
-    char name[32]; /* of its record */
+    char name[32]; /* key of the record in the "default" column family */
     enum state state;
-    uint64_t position;    /* of its commit or behind it, once that is recorded */
-    struct kl_batch *few; /* what is in no file */
+    uint64_t position;    /* a log position at or after the commit; set once the record is written */
+    struct kl_batch *few; /* the operations that are not written to table files */
     struct tables {
         char **paths;
         size_t n, cap;
@@ -68,17 +72,17 @@ static enum kl_rc fail_file(const char *doing, struct kl_err *err) {
         "cannot %s a file of a large commit: %s", doing, strerror(errno));
 }
 
-/* ---- the files ---- */
+/* ---- writing the files ---- */
 
 struct writing {
     struct kl_bulk *bulk;
     const struct kl_batch *from;
     const struct kl_snowflake_block *seqs;
-    int fd;                 /* of the file of operations */
-    struct kl_batch *piece; /* that is not in it yet */
+    int fd;                 /* descriptor of the operations file */
+    struct kl_batch *piece; /* operations not yet written to the operations file */
     enum kl_cf cf;
     rocksdb_envoptions_t *env;
-    rocksdb_options_t *options; /* of the family's tables */
+    rocksdb_options_t *options; /* options for the table files of column family cf */
     rocksdb_sstfilewriter_t *table;
 };
 
@@ -93,6 +97,7 @@ static enum kl_rc append(int fd, struct kl_slice bytes, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Appends the pending operations, if there are any, to the operations file as one piece. */
 static enum kl_rc end_piece(struct writing *w, struct kl_err *err) {
     struct kl_slice rep = kl_batch__rep(w->piece);
     uint64_t hash = XXH3_64bits(rep.ptr, rep.len);
@@ -106,7 +111,7 @@ static enum kl_rc end_piece(struct writing *w, struct kl_err *err) {
     KL_TRY(append(w->fd, kl_slice(head, sizeof(head)), err));
     KL_TRY(append(w->fd, rep, err));
     kl_batch_clear(w->piece);
-    /* Little by little: who syncs the log meanwhile may have to wait for all that is on its way. */
+    /* Start writeback now, because a concurrent sync of the write-ahead log may have to wait for all pending writes. */
     (void)sync_file_range(w->fd, 0, 0, SYNC_FILE_RANGE_WRITE);
     return KL_OK;
 }
@@ -138,6 +143,8 @@ static enum kl_rc end_table(struct writing *w, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot write a file of a large commit", err) : KL_OK;
 }
 
+/* Writes an operation to the current table file and adds it to the current piece. Finishes the table file or the piece
+ * when it reaches its size limit. */
 static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, struct kl_err *err) {
     if (kl_batch_count(w->piece) == 0) {
         kl_batch_put(w->piece, KL_CF_COUNT, KL_S(KL_STORE__AGAIN), KL_SLICE_NONE);
@@ -160,7 +167,8 @@ static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, str
     return kl_batch_bytes(w->piece) >= PIECE_BYTES ? end_piece(w, err) : KL_OK;
 }
 
-/* Operations of one table or index, in the order of their keys. Of several with the same key the last one counts. */
+/* Writes the sorted operations of one table or index to table files. Only the last operation for each key is
+ * written. */
 static enum kl_rc write_run(
     struct writing *w, const struct kl_batch__op *op, const struct kl_batch__op *end, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
@@ -176,7 +184,7 @@ static enum kl_rc write_run(
     return rc;
 }
 
-/* Where the operations of the same family, scope and table end. */
+/* Returns the end of the run of operations that have the same column family, scope and table as `op`. */
 static const struct kl_batch__op *end_of_run(
     const struct kl_batch *b, const struct kl_batch__op *op, const struct kl_batch__op *end) {
     struct kl_slice key = kl_batch__key(b, op);
@@ -189,7 +197,7 @@ static const struct kl_batch__op *end_of_run(
     return op;
 }
 
-/* Returns true if these operations of one family and table deserve a file of their own. */
+/* Returns true if a run of operations on one column family and table is large enough for a table file of its own. */
 static bool is_large_run(const struct kl_store *s, const struct kl_batch__op *op, const struct kl_batch__op *end) {
     size_t bytes = 0, n = (size_t)(end - op);
     if (op->cf == KL_CF_META || op->cf == KL_CF_LOG) {
@@ -217,7 +225,8 @@ static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
     return end_piece(w, err);
 }
 
-/* Files whose keys lie among those of a memtable would have to wait in the commit until that is written out. */
+/* Flushes the column families that will ingest files. If a file's keys overlapped a memtable, the commit would have to
+ * wait for that flush. */
 static enum kl_rc write_out_memtables(const struct kl_bulk *b, struct kl_err *err) {
     for (int i = 0; i < KL_CF_COUNT; i++) {
         KL_TRY(b->tables[i].n > 0 ? kl_store_write_out(b->store, i, err) : KL_OK);
@@ -225,6 +234,7 @@ static enum kl_rc write_out_memtables(const struct kl_bulk *b, struct kl_err *er
     return KL_OK;
 }
 
+/* Writes and syncs the table files and the operations file of a large commit, and flushes the affected memtables. */
 static enum kl_rc write_files(struct writing *w, struct kl_err *err) {
     kl_autofree char *path = path_of(w->bulk->store, w->bulk->number);
     w->fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
@@ -243,7 +253,7 @@ static enum kl_rc write_files(struct writing *w, struct kl_err *err) {
     return write_out_memtables(w->bulk, err);
 }
 
-/* ---- files that the log needs ---- */
+/* ---- operations files retained for log readers ---- */
 
 static void keep_file(struct kl_store *s, uint64_t number, uint64_t position) {
     pthread_mutex_lock(&s->kept_lock);
@@ -263,7 +273,7 @@ void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most) 
     size_t kept = 0;
     s->log_is_read = before != UINT64_MAX;
     pthread_mutex_lock(&s->kept_lock);
-    for (size_t i = s->n_kept; i > 0; i--) { /* young ones first */
+    for (size_t i = s->n_kept; i > 0; i--) { /* newest first, so that the size limit removes the oldest files */
         struct kl_store__kept k = s->kept[i - 1];
         bytes += bytes_of(s, k.number);
         if (k.position < before || bytes > most) {
@@ -281,17 +291,17 @@ void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most) 
     pthread_mutex_unlock(&s->kept_lock);
 }
 
-/* ---- its life ---- */
+/* ---- creating and freeing ---- */
 
-/* Each row counts for two operations, with its key, whatever its indexes take. So a batch of COPY is never large: it
- * would leave small files behind that nothing ever merges. */
+/* Each row counts as two operations (the row and its primary key), regardless of its indexes. A COPY batch is therefore
+ * never large, which avoids small table files that would never be compacted. */
 bool kl_batch_is_large(const struct kl_batch *b) {
     size_t n, rows = 0, min = kl_batch__store(b)->bulk_ops;
     const struct kl_batch__op *ops = kl_batch__ops(b, &n);
     bool ranges = false, is_wide = min != SIZE_MAX && kl_batch_bytes(b) >= LARGE_BYTES;
     for (size_t i = 0; i < n && (is_wide || n >= min / 2); i++) {
         rows += ops[i].cf == KL_CF_ROW;
-        ranges |= ops[i].range; /* no file can say what is before and what after it */
+        ranges |= ops[i].range; /* a table file cannot order operations before and after a range deletion */
     }
     return (is_wide || 2 * rows >= min) && !ranges;
 }
@@ -327,7 +337,7 @@ void kl_bulk_free(struct kl_bulk *b) {
     }
     for (int i = 0; i < KL_CF_COUNT; i++) {
         for (size_t k = 0; k < b->tables[i].n; k++) {
-            unlink(b->tables[i].paths[k]); /* one that was committed has a name in the database */
+            unlink(b->tables[i].paths[k]); /* an ingested file has its own link in the database directory */
             free(b->tables[i].paths[k]);
         }
         free(b->tables[i].paths);
@@ -337,12 +347,12 @@ void kl_bulk_free(struct kl_bulk *b) {
 }
 
 void kl_batch_take_bulk(struct kl_batch *to, struct kl_bulk *from) {
-    static const struct kl_snowflake_block none; /* the numbers are real */
+    static const struct kl_snowflake_block none; /* the _seq values are already final */
     kl_batch_take(to, from->few, &none);
     kl_batch__carry(to, from, kl_slice_str(from->name));
 }
 
-/* ---- the commit ---- */
+/* ---- committing ---- */
 
 static enum kl_rc take_tables(
     struct kl_store *s, enum kl_cf cf, const char *const *paths, size_t n, struct kl_err *err) {
@@ -378,7 +388,7 @@ static enum kl_rc take_families(struct kl_store *s, struct kl_batch *const *batc
     return KL_OK;
 }
 
-/* All operations that are in its file, as ordinary writes. */
+/* Replays all operations in the operations file of a large commit as ordinary, unsynced writes. */
 static enum kl_rc write_ops(struct kl_store *s, struct kl_slice number, struct kl_err *err) {
     struct kl_store__pieces p;
     struct kl_slice piece;
@@ -435,7 +445,7 @@ enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batc
     return KL_OK;
 }
 
-/* ---- the file of operations, read again ---- */
+/* ---- reading the operations file ---- */
 
 enum kl_rc kl_store__pieces_open(
     struct kl_store *s, struct kl_slice number, struct kl_store__pieces *ret, struct kl_err *err) {
@@ -476,8 +486,10 @@ void kl_store__pieces_close(struct kl_store__pieces *p) {
     }
 }
 
-/* ---- at a start ---- */
+/* ---- recovery at startup ---- */
 
+/* Replays every large commit whose record still exists, and deletes the record. Returns KL_E_CORRUPT if an operations
+ * file is missing. */
 static enum kl_rc finish_all(struct kl_store *s, struct kl_err *err) {
     static const struct kl_slice prefix = {KL_STORE__BULK, sizeof(KL_STORE__BULK) - 1};
     rocksdb_iterator_t *it = rocksdb_create_iterator_cf(s->db, s->read_latest, s->cf_default);
@@ -496,7 +508,8 @@ static enum kl_rc finish_all(struct kl_store *s, struct kl_err *err) {
     return rc;
 }
 
-/* Whoever reads the log may need the operations. The tables were taken in, or never will be. */
+/* Retains the operations files in the directory, which log readers may need. Deletes the table files, which either were
+ * ingested already or never will be. */
 static void sort_out(struct kl_store *s, DIR *dir) {
     const struct dirent *en;
     while ((en = readdir(dir))) {
@@ -518,13 +531,14 @@ enum kl_rc kl_store__finish_bulks(struct kl_store *s, struct kl_err *err) {
     kl_autofree char *folder = kl_xprintf("%s/" FOLDER, s->path);
     KL_TRY(kl_dir_make(folder, 0700, err));
     KL_TRY(finish_all(s, err));
-    s->bulks = kl_store_moment(s); /* above those that the log may still name, though their files are gone */
+    /* start above any number that the log may still reference, even if its file was deleted */
+    s->bulks = kl_store_moment(s);
     DIR *dir = opendir(folder);
     if (!dir) {
         return fail_file("list", err);
     }
     sort_out(s, dir);
     closedir(dir);
-    s->log_is_read = true; /* until kl_store_forget_log says that it is not */
+    s->log_is_read = true; /* assume that there is a reader until kl_store_forget_log reports otherwise */
     return KL_OK;
 }

@@ -1,8 +1,9 @@
-/* Checkpoints: a folder that another store can be opened from. Its table files are hard links, so it takes room only as
- * the store moves away from it. Any thread. */
+/* Checkpoints: directories from which another store can be opened. The table files are hard links, so a checkpoint uses
+ * disk space only as the store replaces those files. The functions can be called from any thread. */
 #include "store/internal.h"
 
-/* Opened for reading, the folder stays as it is. */
+/* Appends the value of a meta key in the checkpoint at `path` to `out`. Opens the checkpoint read-only, so that it is
+ * not modified. */
 static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
     rocksdb_options_t *o = rocksdb_options_create();
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();

@@ -1,4 +1,4 @@
-/* The database: point reads, freeing disk space, figures. Any thread. */
+/* Point reads, flushes, reclaiming disk space, and statistics. The functions can be called from any thread. */
 #include "store/internal.h"
 #include "os/os.h"
 #include <dirent.h>
@@ -6,8 +6,8 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
-#define PERSISTED_TIER 2 /* of a read: what is in memory alone does not count */
-#define LEVELS 7         /* of RocksDB's files, young ones first */
+#define PERSISTED_TIER 2 /* RocksDB read tier that ignores data that exists only in memory */
+#define LEVELS 7         /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
 #define RECLAIM_MIN_BYTES ((uint64_t)8 << 20)
 
 enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *err) {
@@ -19,7 +19,7 @@ enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *
     } else if (strncmp(rocks_error, "Invalid argument", 16) == 0 || strncmp(rocks_error, "Not implemented", 15) == 0) {
         rc = KL_E_INTERNAL;
     } else if (strncmp(rocks_error, "Result incomplete", 17) == 0 || strncmp(rocks_error, "Operation timed", 15) == 0) {
-        rc = KL_E_COSTLY; /* see kl_iter_options.max_deleted */
+        rc = KL_E_COSTLY; /* the iterator exceeded a limit; see kl_iter_options.max_deleted */
     }
     kl_fail(err, rc, "%s: %s", doing, rocks_error);
     rocksdb_free(rocks_error);
@@ -92,14 +92,14 @@ static uint64_t property(struct kl_store *s, rocksdb_column_family_handle_t *cf,
     return rocksdb_property_int_cf(s->db, cf, name, &value) == 0 ? value : 0;
 }
 
-/* All families, as they are at one moment. Even with atomic flushes rocksdb_flush_cf() writes out one alone; a
- * checkpoint writes out all, before it links their files. */
+/* Creates and deletes a temporary checkpoint, because a checkpoint flushes all column families before it links their
+ * files. rocksdb_flush_cf() flushes only one column family, even if atomic flushes are enabled. */
 char *kl_store__write_out_moment(struct kl_store *s) {
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* of the folder */
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects the temporary directory */
     kl_autofree char *copy = kl_xprintf("%s-moment", s->path);
     char *error = NULL;
     pthread_mutex_lock(&lock);
-    (void)kl_dir_remove(copy); /* left by a crash */
+    (void)kl_dir_remove(copy); /* a crash may have left the directory behind */
     rocksdb_checkpoint_t *c = rocksdb_checkpoint_object_create(s->db, &error);
     if (c) {
         rocksdb_checkpoint_create(c, copy, 0, &error);
@@ -147,8 +147,8 @@ static bool has_old_levels(struct kl_store *s, enum kl_cf cf) {
     return found;
 }
 
-/* Deletions lie in a memtable, then in young files, and free nothing before they meet what they delete. RocksDB takes
- * no suggestions while all files are young. */
+/* Deletions free no space until they are flushed and then compacted with the data that they delete. RocksDB ignores a
+ * suggested compaction if all files are in level 0, so that case needs a blocking compaction. */
 enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
     uint64_t gone = atomic_fetch_add(&s->gone[cf], more) + more;
     if (gone < RECLAIM_MIN_BYTES || gone < property(s, s->cf[cf], "rocksdb.live-sst-files-size") / 4) {
@@ -165,7 +165,7 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
     return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
 }
 
-/* A full disk takes no new rows, so no compaction comes by itself. */
+/* A full disk accepts no new rows, so nothing would trigger a compaction automatically. */
 void kl_store__reclaim_ranges(struct kl_store *s) {
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
         if (s->ranges_gone[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
@@ -177,14 +177,14 @@ void kl_store__reclaim_ranges(struct kl_store *s) {
 uint64_t kl_store_moment(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
 
 uint64_t kl_store_seen_from(struct kl_store *s) {
-    uint64_t now = kl_store_moment(s); /* first: a snapshot taken meanwhile is no older */
+    uint64_t now = kl_store_moment(s); /* read this first, so that a snapshot taken concurrently cannot be older */
     uint64_t oldest = property(s, s->cf_default, "rocksdb.oldest-snapshot-sequence");
     return oldest ? KL_MIN(oldest, now) : now;
 }
 
-/* ---- figures ---- */
+/* ---- statistics ---- */
 
-/* RocksDB has no figure for its log files, so all files are added up. */
+/* Returns the total size of the files in a directory. RocksDB has no property that includes its log files. */
 static uint64_t folder_bytes(const char *path) {
     DIR *dir = opendir(path);
     if (!dir) {

@@ -1,4 +1,4 @@
-/* What the files of this folder share: the store's insides and the translation of RocksDB's
+/* Declarations shared by the files in src/store: the internal state of the store and the translation of RocksDB
  * errors. */
 #ifndef KL_STORE_INTERNAL_H
 #define KL_STORE_INTERNAL_H
@@ -10,60 +10,71 @@
 #include <stdio.h>
 
 struct kl_store {
-    /* Written by kl_store_open and read-only afterwards, up to kept_bytes. */
+    /* The fields from here through headroom_bytes are set by kl_store_open and are read-only afterward. */
     rocksdb_t *db;
     rocksdb_column_family_handle_t *cf[KL_CF_COUNT];
-    uint32_t cf_id[KL_CF_COUNT + 1];            /* RocksDB's numbers of them, and of cf_default */
-    rocksdb_column_family_handle_t *cf_default; /* RocksDB insists on it; see scrub.c and bulk.c */
+    uint32_t cf_id[KL_CF_COUNT + 1]; /* RocksDB's ids of the column families; the last one is the id of cf_default */
+    /* the "default" column family, which RocksDB requires; see scrub.c and bulk.c for its uses */
+    rocksdb_column_family_handle_t *cf_default;
     rocksdb_cache_t *cache;
     rocksdb_readoptions_t *read_latest;
-    rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges; /* the last one is synced too */
+    /* write_ranges is for synced commits that contain a range deletion */
+    rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
-    size_t bulk_ops;                           /* from which on a batch is large */
-    bool no_log;                               /* so what is on disk has to be of one moment */
-    uint64_t kept_bytes;                       /* of free disk space; see room.c */
-    atomic_bool has_reserve;                   /* or cannot have one */
-    atomic_bool is_low;                        /* as far as is known, there is less than twice as much */
-    atomic_bool waits;                         /* RocksDB refused a write, as a table file had found no room */
-    atomic_bool failed;                        /* set by any thread, never cleared */
-    _Atomic uint64_t gone[KL_CF_COUNT];        /* bytes that were deleted and may still be on disk */
-    _Atomic uint64_t ranges_gone[KL_CF_COUNT]; /* the same, of ranges that a store without a log has removed */
-    _Atomic uint64_t bulks;                    /* numbers given out; see bulk.c */
-    atomic_bool log_is_read;                   /* as far as is known */
+    size_t bulk_ops;         /* number of operations at which a batch counts as large */
+    bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
+    uint64_t kept_bytes;     /* free disk space that commits must leave unused; see disk_space.c */
+    atomic_bool has_reserve; /* the reserve file exists, or the file system cannot allocate one */
+    atomic_bool is_low;      /* free disk space was below twice headroom_bytes at the last check */
+    atomic_bool waits;       /* RocksDB rejected a write because it ran out of disk space for a table file */
+    atomic_bool failed;      /* a write has failed and the store is read-only; set by any thread, never cleared */
+    _Atomic uint64_t gone[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
+    /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
+    _Atomic uint64_t ranges_gone[KL_CF_COUNT];
+    _Atomic uint64_t bulks; /* the last number assigned to a large commit; see bulk.c */
+    /* false if the last call of kl_store_forget_log reported that the write-ahead log has no reader */
+    atomic_bool log_is_read;
     pthread_mutex_t kept_lock;
-    struct kl_store__kept { /* files of operations that belong to the log; in their order */
+    /* operations files of large commits that readers of the write-ahead log still need, oldest first */
+    struct kl_store__kept {
         uint64_t number, position;
-    } * kept; /* guarded by kept_lock, as the next */
+    } * kept; /* the array and its counters are protected by retained_lock */
     size_t n_kept, cap_kept;
-    /* Each commit shares it; one that takes files in has it alone. */
+    /* Ordinary commits hold this lock in shared mode. A large commit, which ingests files, holds it exclusively. */
     pthread_rwlock_t commits;
-    _Atomic uint64_t turn; /* odd: a large commit is half done, and whoever reads the latest state reads `before` */
+    /* odd while a large commit is in progress; reads of the latest state then use the snapshot `before` */
+    _Atomic uint64_t turn;
     pthread_mutex_t before_lock;
-    struct kl_snapshot *before; /* guarded by before_lock */
+    struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
 };
 
-/* Read options with the snapshot already in them, so that a point read makes none. */
+/* A reference-counted RocksDB snapshot. It includes read options that are bound to the snapshot, so that a point read
+ * does not have to create any. */
 struct kl_snapshot {
     const rocksdb_snapshot_t *snap;
     rocksdb_readoptions_t *read;
     _Atomic uint32_t refs;
 };
 
-/* ---- the latest state (latest.c) ---- */
-/* A read of it. It begins anew when kl_store__latest_end says that a large commit came in between: that is half there
- * for a moment. */
+/* ---- reading the latest state (latest.c) ---- */
+/* State of one read of the latest data. The read must be retried if kl_store__latest_end reports that a large commit
+ * overlapped it, because such a commit is not applied atomically. */
 struct kl_store__latest {
     uint64_t turn;
-    struct kl_snapshot *snap; /* to read at; NULL: without one */
+    struct kl_snapshot *snap; /* snapshot that the read must use, or NULL to read without a snapshot */
 };
+/* Begins a read of the latest state. The result holds a snapshot reference if a large commit is in progress. */
 struct kl_store__latest kl_store__latest_begin(struct kl_store *s);
+/* Ends the read and releases its snapshot. Returns false if the read may have seen part of a large commit and must be
+ * retried. */
 bool kl_store__latest_end(struct kl_store *s, struct kl_store__latest *l);
-/* Between the two, which the only commit under way calls, nobody sees what it does. */
+/* Hides all further writes from readers until kl_store__show. The caller must hold the commits lock exclusively. */
 void kl_store__hide(struct kl_store *s);
+/* Makes the writes since kl_store__hide visible, all at once. */
 void kl_store__show(struct kl_store *s);
 
-/* RocksDB counts what each thread does; nobody reads the counters, and they cost a scan 6 %. Called by whatever a
- * thread does first. */
+/* Disables RocksDB's per-thread performance counters, which are unused and slow a scan down by 6%. Called by every
+ * function that can be a thread's first use of the store. */
 static inline void kl_store__no_counters(void) {
     static __thread bool done;
     if (!done) {
@@ -72,102 +83,131 @@ static inline void kl_store__no_counters(void) {
     }
 }
 
-#define KL_STORE__MANIFEST_BYTES ((size_t)1 << 20)    /* then RocksDB's list of files starts over */
-char *kl_store__write_out_moment(struct kl_store *s); /* returns RocksDB's error */
-enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err); /* for whatever writes */
+#define KL_STORE__MANIFEST_BYTES ((size_t)1 << 20) /* size at which RocksDB starts a new MANIFEST (its list of files) */
+/* Flushes all column families atomically. Returns RocksDB's error string, which the caller frees, or NULL. */
+char *kl_store__write_out_moment(struct kl_store *s);
+/* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */
+enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err);
 
-void kl_store__reclaim_ranges(struct kl_store *s); /* frees the disk that ranges_gone take, whatever it costs */
+/* Compacts the column families that have large range deletions, regardless of the cost, to free disk space. */
+void kl_store__reclaim_ranges(struct kl_store *s);
 
-/* ---- reserve.c; path: of the database, kept: kept_bytes ---- */
-/* Gives the reserve back to a full disk. Before the database is opened. KL_E_DISK_FULL: there is none. */
+/* ---- the reserve file (reserve.c) ---- */
+/* Releases space from the reserve file if the disk is too full to start. Call it before opening the database. Returns
+ * KL_E_DISK_FULL if the disk is full and there is no reserve file. */
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
-/* Makes it where there is room. True: there is one, or there cannot be. */
+/* Creates the reserve file for the database at `path` if the disk has enough space. `headroom` is
+ * kl_store.headroom_bytes. Returns true if the reserve exists or the file system cannot allocate one. */
 bool kl_store__keep_reserve(const char *path, uint64_t kept);
 
-/* Translates and frees RocksDB's error text. KL_E_DISK_FULL: nothing was written, and RocksDB goes on by itself. */
+/* Converts a RocksDB error string to a result code, sets err to "<doing>: <error>", and frees the string.
+ * KL_E_DISK_FULL means that nothing was written and that RocksDB will recover by itself. */
 enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *err);
-/* The end of a write: error is RocksDB's, or NULL. */
+/* Handles the outcome of a write; `error` is RocksDB's error string or NULL. Any error other than KL_E_DISK_FULL makes
+ * the store read-only. */
 enum kl_rc kl_store__end_write(struct kl_store *s, char *error, const char *doing, struct kl_err *err);
-/* A batch as RocksDB reads it. */
+/* Writes a batch that is serialized in RocksDB's format. Errors are handled by kl_store__end_write. */
 enum kl_rc kl_store__write(
     struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *how, struct kl_err *err);
 
 /* ---- options.c ---- */
-#define KL_STORE__WRITE_BUFFER_BYTES ((size_t)64 << 20) /* unless an option says something else */
+#define KL_STORE__WRITE_BUFFER_BYTES ((size_t)64 << 20) /* default total size of the write buffers */
 #define KL_STORE__WRITE_BUFFER_MIN ((size_t)1 << 20)
+/* Returns the RocksDB name of a column family, as a static string. */
 const char *kl_store__family_name(int cf);
-/* The caller destroys what these return. */
+/* Creates the RocksDB options for a column family. The caller destroys them. */
 rocksdb_options_t *kl_store__family_options(enum kl_cf cf, rocksdb_cache_t *cache, size_t write_buffer);
-rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf); /* for table files of a family */
+/* Creates the options for writing table files of a column family. The caller destroys them. */
+rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf);
+/* Creates the database-wide RocksDB options. The caller destroys them. */
 rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, size_t write_buffer);
 
 /* ---- bulk.c ---- */
-/* Keys of the family "default". The first operation of a commit there says what it is. */
-#define KL_STORE__BULK "bulk "  /* and a number: the record of a large commit; a deletion is its end */
-#define KL_STORE__AGAIN "again" /* operations of a large commit, after a crash */
-/* The operations of a large commit that are in its file, piece by piece. */
+/* Keys in the "default" column family. They mark the commits that belong to a large commit. */
+#define KL_STORE__BULK "bulk "  /* followed by a number: the record of a large commit, which is deleted on completion */
+#define KL_STORE__AGAIN "again" /* first key of a batch that replays operations of a large commit */
+/* A reader for the operations file of a large commit, which consists of pieces that each hold one batch. */
 struct kl_store__pieces {
-    FILE *file; /* NULL: not open */
+    FILE *file; /* the operations file, or NULL if it is not open */
     char *piece;
     size_t cap;
 };
-/* KL_E_NOT_FOUND: there is no such file any more. */
+/* Opens the operations file of the large commit with this decimal number. Returns KL_E_NOT_FOUND if the file no longer
+ * exists. */
 enum kl_rc kl_store__pieces_open(
     struct kl_store *s, struct kl_slice number, struct kl_store__pieces *ret, struct kl_err *err);
-/* A batch as RocksDB reads it, until the next call. KL_E_END. */
+/* Reads the next piece, a batch in RocksDB's format that is valid until the next call. Returns KL_E_END at the end of
+ * the file. */
 enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *ret, struct kl_err *err);
-void kl_store__pieces_close(struct kl_store__pieces *p); /* twice is fine */
-/* Removes files of operations that nobody who reads the log needs: those before a position, and the oldest ones until
- * the others take no more than so many bytes. */
+void kl_store__pieces_close(struct kl_store__pieces *p); /* Closes the file, if it is open. */
+/* Deletes the retained operations files of commits before the position `before`, and then the oldest ones until the
+ * rest total at most `most` bytes. */
 void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most);
-/* Before the commit, whose record a restart may find even if it fails; false: it has left nothing behind. */
+/* Marks whether the records of the batches' large commits may be on disk. Call it with true before committing, because
+ * recovery may find a record even if the commit fails. Call it with false if the commit is known to have written
+ * nothing. */
 void kl_store__record_bulks(struct kl_batch *const *batches, size_t n, bool recorded);
-/* After the commit of the batches, some of which have a bulk, and before anybody sees it: the rest of it. */
+/* Completes the large commits of the batches by ingesting their table files and deleting their records. Call it after
+ * the batches are committed and before they become visible. */
 enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err);
-/* At a start: what a crash has left half done. */
+/* Completes the large commits that a crash interrupted, and deletes leftover table files. Called at startup. */
 enum kl_rc kl_store__finish_bulks(struct kl_store *s, struct kl_err *err);
 
-/* base of kl_iter_new and kl_batch_iter; `overlay` is NULL or the batch to lay over the store. */
+/* Creates an iterator for kl_iter_new and kl_batch_iter. `overlay` is a batch to merge with the store, or NULL. */
 struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *options, struct kl_batch *overlay);
 
 /* ---- batch.c ---- */
 struct kl_batch__op {
     uint32_t hash;
-    uint32_t chain;                                /* 1 + index of the operation before it in the same chain, 0 none */
-    uint32_t key_at, key_len, value_at, value_len; /* in the batch's bytes */
+    uint32_t chain; /* 1 + index of the previous operation in the same hash chain, or 0 if there is none */
+    uint32_t key_at, key_len, value_at, value_len; /* offsets and lengths in the serialized batch */
     uint8_t cf;
     bool del;
-    bool range; /* a deletion of all keys from `key` to below `value` */
-    uint8_t at; /* enum kl_seq_at */
+    bool range; /* deletes all keys in [key, value) */
+    uint8_t at; /* where the operation contains a _seq: flags of enum kl_seq_at */
 };
+/* Returns the store that the batch belongs to. */
 struct kl_store *kl_batch__store(const struct kl_batch *b);
-/* In the order they were written. */
+/* Returns the operations in the order in which they were added. The array is valid until the batch changes. */
 const struct kl_batch__op *kl_batch__ops(const struct kl_batch *b, size_t *ret_n);
+/* Returns the key of an operation. It is valid until the batch changes. */
 struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__op *op);
+/* Returns the value of an operation. It is valid until the batch changes. */
 struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch__op *op);
-/* The batch as RocksDB reads it: a header, then the operations. */
+/* Size of the header that precedes the operations in RocksDB's batch format. */
 #define KL_BATCH__HEADER 12
+/* Returns the batch serialized in RocksDB's format. The bytes are valid until the batch changes. */
 struct kl_slice kl_batch__rep(struct kl_batch *b);
+/* Returns true if the batch contains a range deletion. */
 bool kl_batch__has_range(const struct kl_batch *b);
-/* Appends an operation of `from` that is no range, with real numbers. Returns it. */
+/* Appends a copy of an operation of `from`, replacing provisional _seq values with final ones from `seqs`. The
+ * operation must not be a range deletion. Returns the copy. */
 const struct kl_batch__op *kl_batch__take_op(struct kl_batch *to, const struct kl_batch *from,
     const struct kl_batch__op *op, const struct kl_snowflake_block *seqs);
-/* The commit of the batch takes the bulk along, whose record has this name. */
+/* Attaches a large commit to the batch and adds its record under the key `name`. The batch borrows `bulk`. */
 void kl_batch__carry(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name);
-struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* NULL: none */
+struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large commit attached to the batch, or NULL. */
 
 /* ---- overlay.c ---- */
-/* Merges the newest operations of a batch into `base`, which is bounded to the prefix and stays the
- * caller's. */
+/* An iterator that merges the newest operation for each key of a batch with an iterator over the store. */
 struct kl_overlay;
+/* Creates an overlay of the batch's keys with this column family and prefix. `base` must be bounded to the prefix, and
+ * remains owned by the caller. */
 struct kl_overlay *kl_overlay__new(struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix);
-void kl_overlay__free(struct kl_overlay *o); /* accepts NULL */
+void kl_overlay__free(struct kl_overlay *o); /* Frees the overlay. Accepts NULL. */
+/* Moves to the first key that is >= key. */
 void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key);
+/* Moves to the last key. */
 void kl_overlay__seek_last(struct kl_overlay *o);
+/* Moves to the next key. The overlay must be valid. */
 void kl_overlay__next(struct kl_overlay *o);
+/* Moves to the previous key. The overlay must be valid. */
 void kl_overlay__prev(struct kl_overlay *o);
+/* Returns true if the overlay is positioned at a key. */
 bool kl_overlay__valid(const struct kl_overlay *o);
+/* Returns the current key, which is valid until the next move. */
 struct kl_slice kl_overlay__key(const struct kl_overlay *o);
+/* Returns the current value, which is valid until the next move. */
 struct kl_slice kl_overlay__value(const struct kl_overlay *o);
 
 #endif

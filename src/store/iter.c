@@ -1,24 +1,26 @@
-/* Iterators over the keys that start with a prefix, over the store alone or over a batch laid on
- * the store (overlay.c).
+/* Iterators over the keys that start with a prefix, either in the store alone or in the store merged with a batch
+ * (overlay.c).
  *
- * RocksDB keeps to the prefix by itself: the bounds [prefix, next prefix) are part of the read
- * options, so a scan compares nothing per step and never touches blocks outside.
+ * The bounds [prefix, next prefix) are part of the read options, so RocksDB enforces them. A scan therefore needs no
+ * key comparison of its own and never reads blocks outside the prefix.
  *
  * An iterator belongs to one thread. */
 #include "store/internal.h"
 #include <stdlib.h>
 #include <sys/time.h>
 
-#define BRIEF_US 20000 /* time after which an iterator over rows with max_deleted reads no further block of a file */
+/* time limit for a row iterator with max_deleted set, after which it reads no more blocks from disk */
+#define BRIEF_US 20000
 
 struct kl_iter {
     struct kl_store *store;
     rocksdb_iterator_t *it;
     rocksdb_readoptions_t *read;
-    struct kl_overlay *overlay;         /* NULL: the store alone */
-    struct kl_snapshot *latest;         /* counted: the latest state while a large commit is half done; or NULL */
-    struct kl_key prefix, lower, upper; /* the read options point into them */
-    bool failed;                        /* by a fault point */
+    struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
+    /* reference to the snapshot that replaces the latest state during a large commit, or NULL */
+    struct kl_snapshot *latest;
+    struct kl_key prefix, lower, upper; /* the read options point into these buffers */
+    bool failed;                        /* a fault point has injected an error */
 };
 
 static void copy_key(struct kl_key *k, struct kl_slice from) {
@@ -34,7 +36,8 @@ static void open_at(struct kl_iter *it, struct kl_store *s, enum kl_cf cf, struc
     it->it = rocksdb_create_iterator_cf(s->db, it->read, s->cf[cf]);
 }
 
-/* An iterator stays at the state that it was opened at. */
+/* Opens the RocksDB iterator on the latest state, retrying if a large commit interferes. No later check is needed,
+ * because an iterator keeps the view that it was opened with. */
 static void open_latest(struct kl_iter *it, struct kl_store *s, enum kl_cf cf) {
     for (;;) {
         struct kl_store__latest l = kl_store__latest_begin(s);
@@ -61,8 +64,8 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
     kl_store__no_counters();
     it->read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_total_order_seek(it->read, 1);
-    /* Files that only this iterator kept alive are removed by a background job, not by the thread
-     * that frees it. */
+    /* Let a background job, instead of the thread that frees the iterator, delete the files that only this iterator was
+     * using. */
     rocksdb_readoptions_set_background_purge_on_iterator_cleanup(it->read, 1);
     rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
     if (has_upper) {
@@ -71,7 +74,7 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
     rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
     if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
         /* A single step can decompress many large rows, including deleted ones that the caller never sees. */
-        struct timeval now; /* RocksDB uses this clock */
+        struct timeval now; /* RocksDB compares the deadline with the wall clock */
         gettimeofday(&now, NULL);
         rocksdb_readoptions_set_deadline(it->read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
     }
@@ -102,7 +105,7 @@ void kl_iter_free(struct kl_iter *it) {
     free(it);
 }
 
-/* RocksDB's iterator reads its bounds through the read options, at every seek. */
+/* Changing the read options is enough, because RocksDB's iterator reads its bounds from them at every seek. */
 void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to) {
     if (!it->failed) {
         copy_key(&it->lower, from);

@@ -1,22 +1,20 @@
-/* Keys of the `row`, `pk` and `idx` families: building them on the stack and taking them apart
- * again.
+/* Building and parsing keys of the `row`, `pk` and `idx` column families.
  *
- *   offset      bytes  what
+ *   offset      bytes  content
  *   0           2      shard, big-endian
  *   2           1      kind: 1 user, 2 shared
- *   3           1      n, length of the user id (0 when shared)
+ *   3           1      n, length of the user id (0 if shared)
  *   4           n      user id
- *   4 + n       4      table id, big-endian
- *   8 + n       ...    row: _seq, 8 bytes big-endian | pk: encoded primary key
- *                      | idx: encoded columns, then _seq unless the entry is of a unique index
+ *   4 + n       4      table id (index id in `idx`), big-endian
+ *   8 + n       ...    row: _seq, 8 bytes big-endian
+ *                      pk: encoded primary key
+ *                      idx: encoded columns, followed by _seq unless the entry is unique
  *
- * In `idx` the id of the index stands where the table id stands elsewhere.
+ * The length before the user id ensures that no scope is a prefix of another. _seq is never negative, so its big-endian
+ * bytes sort in numeric order.
  *
- * The length in front of the user id keeps scopes apart: no scope is a prefix of another one. _seq
- * is never negative, so its big-endian bytes sort as it does.
- *
- * Pure functions, any thread. A scope that breaks its limits is a programmer error; key bytes that
- * come back from the store are checked. */
+ * These are pure functions that can be called from any thread. An invalid scope fails an assertion, but key bytes read
+ * from the store are validated. */
 #include "store/key.h"
 #include <endian.h>
 
@@ -97,8 +95,7 @@ enum kl_rc kl_key_parse(
 }
 
 bool kl_key_next_prefix(struct kl_key *k) {
-    /* Trailing 0xff bytes cannot be counted up: what follows them is the next value of the byte
-     * before. */
+    /* Trailing 0xff bytes cannot be incremented, so drop them and increment the preceding byte. */
     uint16_t len = k->len;
     while (len > 0 && (uint8_t)k->data[len - 1] == 0xff) {
         len--;

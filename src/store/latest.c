@@ -1,11 +1,11 @@
 /* Snapshots, and reads of the latest state.
  *
- * A commit is seen at once, but for a large one: its files come into one family after the other (bulk.c). Meanwhile no
- * other commit is made, so the latest state that is whole is that from before, and a snapshot of it is what everybody
- * reads. Readers take no lock: they look at `turn` before and after they have taken hold of a state, and begin anew
- * when it has changed.
+ * An ordinary commit becomes visible atomically, but a large commit ingests its files one column family at a time
+ * (bulk.c). No other commit runs during that time, so all readers use a snapshot taken just before it, which is the
+ * latest consistent state. Otherwise, readers take no lock: they read `epoch` before and after acquiring a view, and
+ * retry if it has changed.
  *
- * Any thread. */
+ * The functions can be called from any thread. */
 #include "store/internal.h"
 
 #include <stdlib.h>
@@ -23,7 +23,7 @@ struct kl_store__latest kl_store__latest_begin(struct kl_store *s) {
     struct kl_store__latest l = {.turn = atomic_load(&s->turn)};
     if (l.turn % 2 == 1) {
         pthread_mutex_lock(&s->before_lock);
-        l.snap = s->before; /* NULL: the commit has ended meanwhile */
+        l.snap = s->before; /* NULL if the large commit has finished in the meantime */
         if (l.snap != NULL) {
             l.snap->refs++;
         }
@@ -62,7 +62,7 @@ void kl_snapshot_release(struct kl_store *s, struct kl_snapshot *snap) {
     free(snap);
 }
 
-/* ---- a large commit ---- */
+/* ---- visibility of a large commit ---- */
 
 void kl_store__hide(struct kl_store *s) {
     struct kl_snapshot *before = take_snapshot(s);

@@ -1,13 +1,13 @@
-/* Opening and closing the database. One thread, while nobody else uses it. */
+/* Opening and closing the database. Both run on one thread while no other thread uses the store. */
 #include "store/internal.h"
 #include "os/os.h"
 #include <stdlib.h>
 
 #define DEFAULT_CACHE_BYTES ((size_t)32 << 20)
-#define DEFAULT_BULK_OPS 20000 /* fewer are committed as quickly without files */
-/* Writers and loops, for whom somebody waits, come first: a tenth more rows in INSERTs of 1,000. Much lower, and
- * writers would wait for a flush: with 5 one in a hundred waits twice as long while SELECTs take the rest of the
- * processors. */
+#define DEFAULT_BULK_OPS 20000 /* smaller batches commit just as fast without table files */
+/* Amount by which the priority of RocksDB's threads is lowered in favor of writer threads and event loops, which
+ * clients wait for. This gains 10% in throughput for INSERTs of 1,000 rows. A much lower priority makes writers wait
+ * for flushes: with 5, p99 latency doubles while SELECTs use the remaining CPU. */
 #define BACKGROUND_LOWERED 2
 
 static rocksdb_cache_t *make_cache(size_t bytes) {
@@ -19,6 +19,7 @@ static rocksdb_cache_t *make_cache(size_t bytes) {
     return cache;
 }
 
+/* Opens the RocksDB database with all column families, after releasing the reserve file if the disk is full. */
 static enum kl_rc open_families(struct kl_store *s, const struct kl_store_options *options, struct kl_err *err) {
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_STORE__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_STORE__WRITE_BUFFER_MIN);
@@ -73,8 +74,8 @@ static void *open_main(void *arg) {
     return NULL;
 }
 
-/* RocksDB starts its threads while it opens, and a thread inherits its share of the processor. Nobody may take back
- * what was lowered, so a thread of its own opens. */
+/* Opens the database on a temporary thread with lowered priority, which the background threads that RocksDB starts
+ * inherit. The calling thread cannot be used because a lowered priority cannot be raised again. */
 static enum kl_rc open_lowered(struct opening *o) {
     pthread_t thread;
     if (pthread_create(&thread, NULL, open_main, o) != 0) {
@@ -84,7 +85,7 @@ static enum kl_rc open_lowered(struct opening *o) {
     return o->rc;
 }
 
-/* A large commit must not wait for ever while small ones take turns. */
+/* Initializes the commit lock with writer preference, so that a stream of small commits cannot starve a large one. */
 static void init_commits(pthread_rwlock_t *lock) {
     pthread_rwlockattr_t attr;
     pthread_rwlockattr_init(&attr);
@@ -118,8 +119,9 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     rocksdb_writeoptions_disable_WAL(s->write_synced, options->no_log);
     rocksdb_writeoptions_disable_WAL(s->write_ranges, options->no_log);
     rocksdb_writeoptions_disable_WAL(s->write_unsynced, options->no_log);
-    /* Two writers at once: each goes on where its last key went, and not from the top of the memtable. RocksDB keeps
-     * one such place for keys and ranges, which are in different lists: batches with a range do without. */
+    /* With insert hints, concurrent writers each continue from their previous key instead of searching the memtable
+     * from the top. RocksDB shares one hint between keys and range deletions, although they are in different lists, so
+     * batches with a range deletion use write_ranges, which has no hint. */
     rocksdb_writeoptions_set_memtable_insert_hint_per_batch(s->write_synced, 1);
     rc = kl_store__finish_bulks(s, err);
     if (rc != KL_OK) {
@@ -131,10 +133,10 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
 }
 
 static void close_db(struct kl_store *s) {
-    kl_snapshot_release(s, s->before); /* of a large commit that failed */
-    if (!kl_store_failed(s)) {         /* without a log RocksDB writes out what is in memory */
-        /* Unsynced commits survive a clean stop followed by a power cut. Nobody is left to tell
-         * about an error. */
+    kl_snapshot_release(s, s->before); /* still set if a large commit has failed */
+    if (!kl_store_failed(s)) {         /* without a write-ahead log, RocksDB flushes the memtables when it closes */
+        /* Sync the log, so that unsynced commits survive a power failure after a clean shutdown. An error is ignored
+         * because there is no caller to report it to. */
         char *error = NULL;
         rocksdb_flush_wal(s->db, 1, &error);
         rocksdb_free(error);

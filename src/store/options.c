@@ -1,14 +1,14 @@
-/* How RocksDB is set up.
+/* RocksDB configuration.
  *
- * Recovery reads the write-ahead log in mode "tolerate corrupted tail records". A record that ends with the file is the
- * torn end of an unfinished write: it was never acknowledged, and is dropped. Damage anywhere else refuses to open. The
- * other modes do not fit: "point in time" stops at the first bad record and silently drops every acknowledged write
- * behind it, "skip any" loses some in the middle, "absolute consistency" does not start after an ordinary power cut.
+ * Recovery reads the write-ahead log in the mode "tolerate corrupted tail records". A record that is cut off by the end
+ * of the file is a torn write that was never acknowledged, so it is dropped. Corruption anywhere else prevents the
+ * store from opening. The other modes are unsuitable: "point in time" stops at the first bad record and silently drops
+ * all acknowledged writes after it, "skip any" loses writes in the middle, and "absolute consistency" fails to start
+ * after an ordinary power failure.
  *
- * Memory. The column families share one block cache and one write buffer budget. Nothing is allocated before it is
- * needed.
+ * The column families share one block cache and one write buffer budget. Memory is allocated on demand.
  *
- * Any thread. */
+ * The functions can be called from any thread. */
 #include "store/internal.h"
 #include "os/os.h"
 
@@ -16,14 +16,15 @@
 #define DEFAULT_JOBS 2
 #define BLOOM_BITS_PER_KEY 10
 #define INFO_LOG_LEVEL_FATAL 4
-#define LOG_SECONDS ((uint64_t)30 * 86400) /* log files are kept until kl_store_forget_log lets them go */
+/* long retention time, so that log files remain until kl_store_forget_log deletes them */
+#define LOG_SECONDS ((uint64_t)30 * 86400)
 
-/* What differs between the families. */
+/* Settings that differ between column families. */
 static const struct family {
     const char *name;
     size_t block_bytes;
-    double bloom;    /* of a memtable, as a part of it: some ten bits for each of its keys */
-    bool hash_index; /* inside a data block: for point reads of single keys */
+    double bloom;    /* size of the memtable's Bloom filter as a fraction of the memtable; about ten bits per key */
+    bool hash_index; /* adds a hash index to each data block, which speeds up point reads */
     int bottom_compression;
 } families[KL_CF_COUNT] = {
     [KL_CF_META] = {"meta", 4096, 0.02, false, rocksdb_lz4_compression},
@@ -37,6 +38,7 @@ static const struct family {
 
 const char *kl_store__family_name(int cf) { return families[cf].name; }
 
+/* Creates the block-based table options for a column family. The caller destroys them. */
 static rocksdb_block_based_table_options_t *table_options(const struct family *f, rocksdb_cache_t *cache) {
     rocksdb_block_based_table_options_t *t = rocksdb_block_based_options_create();
     rocksdb_block_based_options_set_block_cache(t, cache);
@@ -44,8 +46,8 @@ static rocksdb_block_based_table_options_t *table_options(const struct family *f
     rocksdb_block_based_options_set_format_version(t, 5);
     rocksdb_block_based_options_set_filter_policy(t, rocksdb_filterpolicy_create_bloom_full(BLOOM_BITS_PER_KEY));
     rocksdb_block_based_options_set_whole_key_filtering(t, 1);
-    /* Index and filter of an open file stay with it, outside the cache: a point read then takes one look into the
-     * cache, not three. They are about 1.5 % of the file; max_open_files bounds them. */
+    /* Keep the index and filter of each open file outside the block cache, so that a point read needs one cache lookup
+     * instead of three. They are about 1.5% of the file size, and max_open_files bounds their total. */
     rocksdb_block_based_options_set_cache_index_and_filter_blocks(t, 0);
     if (f->hash_index) {
         rocksdb_block_based_options_set_data_block_index_type(
@@ -61,20 +63,19 @@ rocksdb_options_t *kl_store__family_options(enum kl_cf cf, rocksdb_cache_t *cach
     rocksdb_block_based_table_options_t *t = table_options(f, cache);
     rocksdb_options_set_block_based_table_factory(o, t);
     rocksdb_block_based_options_destroy(t);
-    /* A family may not fill the shared budget alone while its older buffers are still being written
-     * out. */
+    /* One column family must not use up the shared budget while its older buffers are still being flushed. */
     rocksdb_options_set_write_buffer_size(o, KL_MAX(write_buffer / 4, KL_STORE__WRITE_BUFFER_MIN / 2));
     rocksdb_options_set_max_write_buffer_number(o, 3);
     rocksdb_options_set_arena_block_size(o, 64 << 10);
-    /* A read of a row that has been written out must not search the whole memtable first. */
+    /* A Bloom filter on the memtable avoids searching it for rows that have already been flushed. */
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(o, f->bloom);
     rocksdb_options_set_memtable_whole_key_filtering(o, 1);
     rocksdb_options_set_target_file_size_base(o, 32 << 20);
-    /* Rows of all users come at once, so each compaction out of level 0 rewrites much of the level below: fewer and
-     * larger ones. With 16 files instead of 8 the server works a fifth less for the same INSERTs. */
+    /* Rows of all users arrive interleaved, so each level 0 compaction rewrites much of the next level. Fewer, larger
+     * compactions are cheaper: with 16 files instead of 8, the server does 20% less work for the same INSERTs. */
     rocksdb_options_set_level0_file_num_compaction_trigger(o, 16);
-    /* Compaction takes them all at once and keeps up: writes need not be held back meanwhile, which made one INSERT in
-     * a hundred wait three times as long. */
+    /* A compaction processes all level 0 files at once and keeps up with the writes, so early throttling is
+     * unnecessary. It tripled the p99 latency of INSERT. */
     rocksdb_options_set_level0_slowdown_writes_trigger(o, 64);
     rocksdb_options_set_level0_stop_writes_trigger(o, 96);
     rocksdb_options_set_max_bytes_for_level_base(o, 256 << 20);
@@ -86,7 +87,8 @@ rocksdb_options_t *kl_store__family_options(enum kl_cf cf, rocksdb_cache_t *cach
 
 rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf) {
     rocksdb_options_t *o = kl_store__family_options(cf, s->cache, KL_STORE__WRITE_BUFFER_BYTES);
-    rocksdb_options_set_bottommost_compression(o, rocksdb_lz4_compression); /* compaction takes its time later */
+    /* compress quickly now; a later compaction can compress better */
+    rocksdb_options_set_bottommost_compression(o, rocksdb_lz4_compression);
     return o;
 }
 
@@ -94,20 +96,20 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
     rocksdb_options_t *o = rocksdb_options_create();
     int jobs = options->background_jobs ? options->background_jobs : DEFAULT_JOBS;
     rocksdb_options_set_create_if_missing(o, 1);
-    /* Also what a data directory made by an older version lacks. */
+    /* This also adds the column families that a data directory from an older version lacks. */
     rocksdb_options_set_create_missing_column_families(o, 1);
     rocksdb_options_set_paranoid_checks(o, 1);
     rocksdb_options_set_wal_recovery_mode(o, rocksdb_tolerate_corrupted_tail_records_recovery);
     rocksdb_options_set_db_write_buffer_size(o, write_buffer);
-    /* A family that is rarely written would otherwise keep every log file since its last flush. */
+    /* Without this limit, a rarely written column family would retain every log file since its last flush. */
     rocksdb_options_set_max_total_wal_size(o, 2 * write_buffer);
     int files = (int)KL_MIN((uint64_t)DEFAULT_OPEN_FILES, kl_process_file_limit() / 4);
     rocksdb_options_set_max_open_files(o, options->max_open_files ? options->max_open_files : files);
     rocksdb_options_set_max_file_opening_threads(o, 1);
     rocksdb_options_set_table_cache_numshardbits(o, 4);
     rocksdb_options_set_max_background_jobs(o, jobs);
-    /* Compaction takes the processor that nobody else wants; flushes, which can hold up writers, keep what open_lowered
-     * leaves them. The environment is the process's. */
+    /* Run compactions at the lowest CPU priority. Flushes can block writers, so they keep the priority set by
+     * open_lowered. The RocksDB environment is shared by the whole process. */
     rocksdb_env_t *env = rocksdb_create_default_env();
     rocksdb_env_lower_thread_pool_cpu_priority(env);
     rocksdb_env_destroy(env);
@@ -119,8 +121,8 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
     rocksdb_options_set_skip_stats_update_on_db_open(o, 1);
     rocksdb_options_set_stats_dump_period_sec(o, 0);
     rocksdb_options_set_stats_persist_period_sec(o, 0);
-    /* Errors reach the caller. Written to RocksDB's own log they would end the process on a full
-     * disk: Debian's build asserts that nothing is appended to a file after a failed write. */
+    /* Errors are returned to the caller. Writing them to RocksDB's info log would abort the process on a full disk,
+     * because Debian's build asserts that nothing is appended to a file after a failed write. */
     rocksdb_options_set_info_log_level(o, INFO_LOG_LEVEL_FATAL);
     rocksdb_options_set_keep_log_file_num(o, 2);
     rocksdb_options_set_max_log_file_size(o, 1 << 20);

@@ -1,17 +1,18 @@
-/* A batch laid over the store: an iterator that merges the batch's newest operations with the store's keys.
+/* An iterator that merges the keys of the store with the newest operation for each key in a batch.
  *
- * The batch's half is sorted when the iterator is made. At every moment each half stands at its first key from the
- * position on, in the direction of the last move; the nearer of the two is the current one, the batch's where both have
- * the key. A key that the batch deletes is passed over. To turn round, the iterator seeks the key where it stands. */
+ * The batch's operations are sorted when the iterator is created. Each of the two inputs is always positioned at its
+ * first key at or beyond the current position, in the direction of the last move. The nearer key is the current one,
+ * and the batch wins if both inputs have the key. Keys that the batch deletes are skipped. To change direction, the
+ * iterator seeks to the current key again. */
 #include "store/internal.h"
 #include <stdlib.h>
 
 struct kl_overlay {
     const struct kl_batch *batch;
-    rocksdb_iterator_t *base; /* bounded to the prefix */
+    rocksdb_iterator_t *base; /* iterator over the store, bounded to the prefix */
     const struct kl_batch__op **ops;
     size_t n;
-    size_t at; /* batch's half: ops[at] forward, ops[at - 1] backward */
+    size_t at; /* cursor in the batch: the current operation is ops[at] going forward and ops[at - 1] going backward */
     bool backward, on_batch, same, valid;
 };
 
@@ -80,7 +81,7 @@ static bool base_failed(const struct kl_overlay *o) {
     return failed;
 }
 
-/* Both halves stand right: which one is the current key? */
+/* Chooses the current key from the two positioned inputs, skipping keys that the batch deletes. */
 static void settle(struct kl_overlay *o) {
     for (;;) {
         bool base = rocksdb_iter_valid(o->base), batch = batch_valid(o);
@@ -99,7 +100,7 @@ static void settle(struct kl_overlay *o) {
 }
 
 static void advance(struct kl_overlay *o) {
-    if (!o->valid) { /* changing the direction failed */
+    if (!o->valid) { /* the seek for a change of direction failed */
         return;
     }
     if (o->on_batch) {
@@ -113,7 +114,7 @@ static void advance(struct kl_overlay *o) {
     settle(o);
 }
 
-/* First operation of the batch's half with a key >= key. */
+/* Returns the index of the first batch operation whose key is >= key. */
 static size_t lower_bound(const struct kl_overlay *o, struct kl_slice key) {
     size_t lo = 0, hi = o->n;
     while (lo < hi) {

@@ -1,23 +1,22 @@
-/* Primary keys and index entries as bytes whose memcmp order is the order of the values.
+/* Encodes primary keys and index entries as bytes whose memcmp order is the order of the values.
  *
- * By how a value lies in memory (enum kl_repr):
+ * The encoding depends on the in-memory representation (enum kl_repr):
  *
  *   BOOL                1 byte, 0 or 1
  *   INT16 INT32 INT64   2, 4, 8 bytes big-endian, sign bit flipped
- *   FLOAT32 FLOAT64     4, 8 bytes big-endian IEEE bits; sign bit flipped when positive, all bits when negative
+ *   FLOAT32 FLOAT64     4, 8 bytes big-endian IEEE bits; sign bit flipped if positive, all bits if negative
  *   DECIMAL             16 bytes big-endian unscaled value, sign bit flipped (a column has one scale)
  *   UUID                its 16 bytes
- *   TEXT BYTES          0x00 written as 0x00 0xff, then 0x00 0x00
+ *   TEXT BYTES          0x00 escaped as 0x00 0xff, terminated by 0x00 0x00
  *
- * Parts of a composite key follow each other. Every part is either of fixed size or closed by a
- * terminator that sorts below any content, so an earlier part decides before a later one is looked
- * at, and no encoded part is a prefix of another. Values that are equal have equal bytes: -0 is
- * written as 0 and every NaN as one NaN, which is above all else.
+ * The parts of a composite key are concatenated. Each part has either a fixed size or a terminator that sorts before
+ * any content, so earlier parts take precedence and no encoded part is a prefix of another. Equal values have equal
+ * bytes: -0 is encoded as 0, and all NaNs are encoded as one NaN that sorts after every other value.
  *
- * A column of an index entry is a byte 1 and its value as above, or a byte 2 alone: NULL, after
- * every value. So the entry of some leading columns is a prefix of that of all.
+ * A column of an index entry is the byte 1 followed by the value as above, or the byte 2 for NULL, which sorts after
+ * every value. The encoding of the leading columns is therefore a prefix of the encoding of all columns.
  *
- * Pure functions, any thread. */
+ * These are pure functions that can be called from any thread. */
 #include "store/store.h"
 
 static void put_float(struct kl_buf *out, double value) {
@@ -52,6 +51,7 @@ static void put_escaped(struct kl_buf *out, struct kl_slice s) {
     kl_buf_append(out, "\0\0", 2);
 }
 
+/* Appends the order-preserving encoding of a non-NULL value whose type is allowed in keys. */
 static void put_value(struct kl_buf *out, const struct kl_val *v) {
     switch (kl_type_repr(v->type)) {
     case KL_REPR_BOOL:
@@ -86,18 +86,18 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
     case KL_REPR_BYTES:
         put_escaped(out, kl_val_slice(v));
         return;
-    case KL_REPR_FLOATS: /* no key has them */
+    case KL_REPR_FLOATS: /* not allowed in keys */
     case KL_REPR_NONE:
         break;
     }
     KL_UNREACHABLE();
 }
 
-/* What an encoding is for: decides its limit and its words. */
+/* The differences between primary keys and index entries: error wording, size limit and NULL handling. */
 struct purpose {
     const char *what, *refused;
     size_t max;
-    bool nulls; /* each value has a tag byte, and may be NULL */
+    bool nulls; /* values may be NULL, and each starts with a tag byte */
 };
 static const struct purpose primary_key = {"primary key", "cannot be part of a primary key", KL_PK_MAX, false};
 static const struct purpose index_entry = {"index entry", "cannot be indexed", KL_PK_MAX - sizeof(int64_t), true};
@@ -119,16 +119,17 @@ static enum kl_rc check_type(const struct purpose *p, const struct kl_val *v, st
     return rc;
 }
 
+/* Appends one key column, with a tag byte if NULLs are allowed. Fails if the value's type or length is not allowed. */
 static enum kl_rc encode_value(
     const struct purpose *p, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
     if (p->nulls) {
         kl_buf_u8(out, v->null ? TAG_NULL : TAG_VALUE);
     }
-    if (v->null) { /* statements are refused before; a damaged row may have anything */
+    if (v->null) { /* statements with a NULL key are rejected earlier, but a corrupt row can contain one */
         return p->nulls ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a row has NULL in its primary key");
     }
     KL_TRY(check_type(p, v, err));
-    /* Before it is written: a text of megabytes must not grow the buffer just to be refused. */
+    /* Check the length first, so that a huge string does not grow the buffer only to be rejected. */
     if (kl_type_is_varlen(v->type) && v->len > p->max) {
         return too_long(p, err);
     }
@@ -136,6 +137,7 @@ static enum kl_rc encode_value(
     return KL_OK;
 }
 
+/* Appends the encoding of n key columns and enforces the size limit. On an error, `out` keeps its original length. */
 static enum kl_rc encode_values(
     const struct purpose *p, const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
     size_t start = out->len;

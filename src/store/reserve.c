@@ -1,11 +1,11 @@
-/* Room on the disk for the next start.
+/* The reserve file, which holds disk space for the next startup.
  *
- * A start writes what the log has into table files, and RocksDB ends the process when there is no room for that. So a
- * file beside the database, the reserve, holds as much of the disk as a start and some deletions take. A start that
- * finds the disk full removes it; it is made again when there is room.
+ * At startup, RocksDB flushes the contents of the write-ahead log to table files, and aborts the process if they do not
+ * fit. The reserve file, next to the database directory, therefore holds enough space for a startup and some deletions.
+ * A startup that finds the disk full deletes the file, and it is created again when there is space.
  *
- * A store without a log needs little to start, and takes only that. It gives all but two starts' room back while it
- * runs, when its cluster has no majority with room for a deletion. */
+ * A store without a write-ahead log needs little space to start, and releases only that amount. If its cluster has no
+ * majority with enough space for a deletion, it releases all but the space for two startups while it is running. */
 #include "store/internal.h"
 
 #include <fcntl.h>
@@ -13,16 +13,17 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define MORE ((uint64_t)8 << 20) /* than what room.c keeps */
-#define FOR_START (MORE / 4)     /* of a store without a log */
-#define LEAST (MORE / 32)        /* without which no start is tried */
-#define SMALLEST_PART 8          /* of a small disk */
+#define MORE ((uint64_t)8 << 20) /* amount by which the reserve exceeds the headroom of disk_space.c */
+#define FOR_START (MORE / 4)     /* space needed to start a store without a write-ahead log */
+#define LEAST (MORE / 32)        /* free space below which startup fails if there is no reserve file */
+#define SMALLEST_PART 8          /* on a small disk, the headroom is limited to 1/SMALL_DISK_DIVISOR of its size */
 
 struct disk {
     uint64_t free, reserve;
 };
 
-/* False: its size is not known. */
+/* Gets the free space and the target size of the reserve file. Returns false if the size of the file system is
+ * unknown. */
 static bool look_at_disk(const char *path, uint64_t kept, struct disk *ret) {
     struct statvfs fs;
     if (statvfs(path, &fs) != 0 || fs.f_blocks == 0) {
@@ -69,7 +70,7 @@ bool kl_store__keep_reserve(const char *path, uint64_t kept) {
         return size_of(file) >= d.reserve;
     }
     int fd = open(file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    if (fd >= 0 && fallocate(fd, 0, 0, (off_t)d.reserve) != 0) { /* some file systems cannot set room aside */
+    if (fd >= 0 && fallocate(fd, 0, 0, (off_t)d.reserve) != 0) { /* some file systems do not support fallocate */
         unlink(file);
     }
     if (fd >= 0) {

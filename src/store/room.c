@@ -1,20 +1,21 @@
-/* Room on the disk.
+/* Disk space checks.
  *
- * A log file that finds no room is lost: nobody knows whether its last record is there, and nothing may follow it
- * (write.c). So a write begins only while there is much more room than it takes. One that is refused has left nothing
- * anywhere, and the next one looks at the disk anew: writes go on by themselves as soon as there is room.
+ * Running out of space while writing the write-ahead log is fatal: it is unknown whether the last record was written,
+ * so nothing may be appended after it (write.c). A write therefore starts only if there is much more space than it
+ * needs. A rejected write has no effect, and the next write checks the disk again, so writes resume automatically as
+ * soon as there is space.
  *
- *     free on the disk    who may write
- *     3 x kept or more    everybody
- *     2 x kept or more    everybody, but no files
- *     kept or more        deletions, and the server's own records
- *     less                nobody
+ *     free disk space         allowed writes
+ *     3 x headroom or more    all
+ *     2 x headroom or more    all except file uploads
+ *     headroom or more        deletions and the server's own records
+ *     less                    none
  *
- * `kept` is the size of the write buffers, which have to go to table files yet, or an eighth of a small disk. Somebody
- * else may take the room all the same. Then table files are not finished, and RocksDB refuses writes until it has
- * written them, which it tries every five seconds.
+ * The headroom is the size of the write buffers, which still have to be flushed to table files, or an eighth of the
+ * disk if that is less. Another process can still use up the space. In that case, RocksDB cannot finish its table
+ * files, and rejects writes until it succeeds. It retries every five seconds.
  *
- * Any thread. */
+ * The functions can be called from any thread. */
 #include "store/internal.h"
 #include <sys/statvfs.h>
 
@@ -24,7 +25,8 @@ struct room {
     uint64_t free, kept;
 };
 
-/* File systems that do not know their size are never full. */
+/* Returns the free space and the headroom, and updates s->is_low. A file system that reports no size is never
+ * considered full. */
 static struct room look(struct kl_store *s) {
     struct statvfs fs;
     struct room r = {.free = UINT64_MAX, .kept = s->kept_bytes};
@@ -47,7 +49,7 @@ static enum kl_rc refuse(const struct room *r, uint64_t needed, struct kl_err *e
 enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err) {
     KL_TRY(kl_store__refuse_if_failed(s, err));
     struct room r = look(s);
-    uint64_t needed = r.kept + 2 * (uint64_t)bytes; /* in the log, and in a table file */
+    uint64_t needed = r.kept + 2 * (uint64_t)bytes; /* the data is written twice: to the log and to a table file */
     return r.free < needed ? refuse(&r, needed, err) : KL_OK;
 }
 
@@ -85,6 +87,7 @@ void kl_store_try_again(struct kl_store *s) {
         return;
     }
     char *error = NULL;
-    rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, "room", 4, &error); /* there is none */
+    /* test whether RocksDB accepts writes again by deleting a key that does not exist */
+    rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, "room", 4, &error);
     atomic_store(&s->waits, kl_store__end_write(s, error, "cannot write", NULL) == KL_E_DISK_FULL);
 }

@@ -1,17 +1,16 @@
-/* The row codec. The format (version 1) is specified at the top of store.h; this file is its only
- * reader and writer.
+/* The row codec. The format (version 1) is specified at the top of store.h, and only this file reads and writes it.
  *
- * Reading is split so that the cost is paid where it is needed: kl_row_head looks at the first
- * bytes to find the schema version, kl_row_open checks the whole shape against that version's
- * layout, and kl_row_get then reads one column by its place without any check.
+ * Reading has three steps, so that callers pay only for those they need. kl_row_head decodes the first bytes to find
+ * the schema version, kl_row_open validates the whole row against that version's layout, and kl_row_get then reads one
+ * column by its offset without further checks.
  *
- * Invariant of an open view: `fixed` has layout->fixed_size bytes, `var_ends` 4 * layout->n_var,
- * the ends do not decrease and the last one is var_len. So whatever the bytes say, kl_row_get stays
- * inside the row. Nothing is aligned: every load goes through memcpy, and an EMBEDDING is handed
- * out as bytes that its reader must copy before it uses them as floats.
+ * In an open view, `fixed` has layout->fixed_size bytes, `var_ends` has 4 * layout->n_var bytes, the end offsets do not
+ * decrease, and the last one equals var_len. kl_row_get therefore stays within the row for any input. Nothing is
+ * aligned: every load uses memcpy, and an EMBEDDING is returned as bytes that the caller must copy before using them as
+ * floats.
  *
- * Pure functions, any thread. Values that are not of their column's type are a programmer error;
- * row bytes are not trusted. */
+ * These are pure functions that can be called from any thread. A value that does not have its column's type fails an
+ * assertion, but row bytes are treated as untrusted input. */
 #include "store/store.h"
 #include <endian.h>
 #include <stdlib.h>
@@ -20,12 +19,12 @@
 #define FLAG_TOMBSTONE 1u
 #define FLAG_LINEAGE 2u
 
-/* An EMBEDDING is handed out as it lies in the row. */
+/* An EMBEDDING is returned as raw row bytes, without byte swapping. */
 _Static_assert(__BYTE_ORDER == __LITTLE_ENDIAN, "rows hold little-endian floats");
 
 static bool is_variable(uint8_t repr) { return repr == KL_REPR_TEXT || repr == KL_REPR_BYTES; }
 
-/* Bytes in the fixed part; 0 for a variable column. */
+/* Returns the size of a type in the fixed part of a row, or 0 for a variable-length type. */
 static uint32_t fixed_width(struct kl_type t) {
     switch (kl_type_repr(t.id)) {
     case KL_REPR_BOOL:
@@ -132,6 +131,7 @@ static void store_double(char *at, double d) {
     store_le64(at, bits);
 }
 
+/* Stores a non-NULL value of a fixed-size type at `at`, in little-endian order. */
 static void put_fixed(char *at, enum kl_repr repr, const struct kl_type *t, const struct kl_val *v) {
     switch (repr) {
     case KL_REPR_BOOL:
@@ -167,7 +167,7 @@ static void put_fixed(char *at, enum kl_repr repr, const struct kl_type *t, cons
         KL_ASSERT(v->len == 4u * t->dim);
         memcpy(at, v->s, v->len);
         return;
-    case KL_REPR_TEXT: /* not fixed */
+    case KL_REPR_TEXT: /* not stored in the fixed part */
     case KL_REPR_BYTES:
     case KL_REPR_NONE:
         break;
@@ -175,13 +175,13 @@ static void put_fixed(char *at, enum kl_repr repr, const struct kl_type *t, cons
     KL_UNREACHABLE();
 }
 
-/* Everything after the head, into memory of exactly the right size. */
+/* Writes the part of a row that follows the header. The buffer at `at` must have exactly the size of that part. */
 static void put_body(char *at, const struct kl_layout *l, const struct kl_val *vals) {
     char *nulls = at, *fixed = nulls + (l->n_cols + 7) / 8;
     char *ends = fixed + l->fixed_size, *var = ends + 4 * l->n_var;
     memset(nulls, 0, (size_t)(ends - nulls));
     uint32_t end = 0;
-    /* Here, since the compiler has to expect that a write into the row changes the layout. */
+    /* Copy these pointers to locals, because the compiler must assume that a write to the row can change the layout. */
     const struct kl_layout_col *cols = l->cols;
     const struct kl_layout_place *places = l->place;
     for (unsigned i = 0, n = l->n_cols; i < n; i++) {
@@ -250,6 +250,7 @@ static uint64_t load_le64(const char *p) {
     return le64toh(v);
 }
 
+/* Decodes and validates any row header; this is the slow path of kl_row_split. */
 static enum kl_rc long_head(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body) {
     struct kl_reader r;
     kl_reader_init(&r, row);
@@ -275,7 +276,7 @@ static enum kl_rc long_head(struct kl_slice row, int64_t seq, struct kl_row_head
 }
 
 enum kl_rc kl_row_split(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body) {
-    /* Nearly every row: never updated, fewer than 128 schema versions. */
+    /* Fast path for most rows: never updated, and a schema version below 128. */
     if (row.len < 3 || row.ptr[0] != ROW_FORMAT || row.ptr[1] != 0 || row.ptr[2] < 0 || seq < 0) {
         return long_head(row, seq, ret, ret_body);
     }
@@ -363,7 +364,7 @@ void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret)
     KL_ASSERT(index < v->layout->n_cols);
     struct kl_type t = v->layout->cols[index].type;
     struct kl_layout_place place = v->layout->place[index];
-    const char *at = v->fixed + place.at; /* not used for a variable column */
+    const char *at = v->fixed + place.at; /* unused for a variable-length column */
     *ret = (struct kl_val){.type = t.id};
     if (v->nulls[index / 8] >> index % 8 & 1) {
         ret->null = true;

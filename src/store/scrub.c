@@ -1,17 +1,16 @@
-/* Deleted for good: what was deleted is in no file any more.
+/* Physically removes deleted data from all files of the store.
  *
- * RocksDB only notes a deletion. The old bytes stay in table files until a compaction writes them
- * anew, in the write-ahead log until every family has written out what the log holds, and keys also in
- * the MANIFEST, which names the first and last key of each file, of those that are gone too, until it
- * starts over. Here all three are made to happen, and then the files that were there before are waited
- * for: they go when nobody reads them any more.
+ * RocksDB only records a deletion. The old bytes remain in table files until a compaction rewrites them, and in the
+ * write-ahead log until every column family has flushed the log's contents. Keys also remain in the MANIFEST, which
+ * lists the first and last key of each file, including deleted files, until RocksDB starts a new one. A scrub forces
+ * all three steps, and then waits for the old files, which are deleted once they have no readers.
  *
- * A compaction of a range leaves out files that have no key in it, although their first key comes before
- * the range and their last one after it. Such files stay, and are not waited for.
+ * A range compaction skips files that span the range but contain no key in it. Those files remain, and the scrub does
+ * not wait for them.
  *
- * The MANIFEST starts over with the first change after it has grown past KL_STORE__MANIFEST_BYTES. A
- * table file with one key of half that size makes it do so, being first and last; the key lives in the
- * family "default", which holds nothing else. */
+ * RocksDB starts a new MANIFEST at the first change after the current one exceeds KL_STORE__MANIFEST_BYTES. To force
+ * this, the scrub flushes a table file with a single key of half that size, which is listed as both the first and the
+ * last key. The key is written to the "default" column family, which holds no user data. */
 #include "store/internal.h"
 #include "os/os.h"
 
@@ -20,11 +19,11 @@
 #include <time.h>
 
 #define POLL_MS 20
-#define AGAIN_MS 1000     /* between attempts to let files go */
-#define PATIENCE_MS 60000 /* for readers of what was deleted */
-#define FORCE 2           /* the lowest level is written anew too */
+#define AGAIN_MS 1000     /* interval between attempts to make RocksDB delete the old files */
+#define PATIENCE_MS 60000 /* maximum time to wait for readers of the deleted data */
+#define FORCE 2           /* RocksDB compaction option that also rewrites the bottommost level */
 
-/* Files that hold, or may hold, what was deleted. */
+/* Paths of the files that may contain deleted data. */
 struct files {
     char **paths;
     size_t n, cap;
@@ -42,13 +41,14 @@ static void free_files(struct files *f) {
     free(f->paths);
 }
 
+/* Adds the current MANIFEST files and write-ahead log files to the list. */
 static void add_logs(struct files *f, const struct kl_store *s) {
     DIR *dir = opendir(s->path);
     const struct dirent *en;
     while (dir && (en = readdir(dir))) {
         size_t len = strlen(en->d_name);
-        bool is_log =
-            !s->no_log && len > 4 && strcmp(en->d_name + len - 4, ".log") == 0; /* else it is empty, and stays */
+        /* without a write-ahead log, the log file is empty and is never deleted */
+        bool is_log = !s->no_log && len > 4 && strcmp(en->d_name + len - 4, ".log") == 0;
         if (is_log || strncmp(en->d_name, "MANIFEST-", 9) == 0) {
             add_file(f, s, en->d_name);
         }
@@ -63,8 +63,9 @@ static void live_bounds(const rocksdb_livefiles_t *live, int i, struct kl_slice 
     ret_last->ptr = rocksdb_livefiles_largestkey(live, i, &ret_last->len);
 }
 
-/* Table files of a family that may have keys from `from` on and below `to`; every one when from is empty. No key is as
- * short as `from`: a file that ends with it has the end of a range deletion there, which is not part of the range. */
+/* Adds the table files of a column family that may have keys in [from, to), or all of them if `from` is empty. No real
+ * key is as short as `from`, so a file whose last key equals `from` only has the exclusive end of a range deletion
+ * there, and is skipped. */
 static void add_tables(
     struct files *f, const struct kl_store *s, const char *family, struct kl_slice from, struct kl_slice to) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
@@ -89,7 +90,8 @@ static void drop_file(struct files *f, const struct kl_store *s, const char *nam
     }
 }
 
-/* After a compaction of the range: files on both sides of it that are still in use have nothing of it. */
+/* Removes from the list the live files that span the whole range. Called after the range was compacted, when such files
+ * cannot contain any of its keys. */
 static void drop_tables_around(struct files *f, const struct kl_store *s, struct kl_slice from, struct kl_slice to) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
@@ -140,14 +142,14 @@ static enum kl_rc flush_all(struct kl_store *s, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot write out the store", err) : KL_OK;
 }
 
-/* Compactions that have failed since the start. */
+/* Returns the number of background errors, such as failed compactions, since the store was opened. */
 static uint64_t count_failures(struct kl_store *s) {
     uint64_t n = 0;
     rocksdb_property_int(s->db, "rocksdb.background-errors", &n);
     return n;
 }
 
-/* Says nothing of errors: see count_failures. */
+/* Compacts a key range, including the bottommost level. Errors are not reported; use count_failures to detect them. */
 static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to) {
     rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
     rocksdb_compactoptions_set_bottommost_level_compaction(o, FORCE);
@@ -155,7 +157,7 @@ static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, stru
     rocksdb_compactoptions_destroy(o);
 }
 
-/* A key that makes the MANIFEST too large, or its removal. */
+/* Writes the key that pushes the MANIFEST over its size limit, or deletes that key if `present` is false. */
 static enum kl_rc put_large_key(struct kl_store *s, bool there, struct kl_err *err) {
     size_t len = KL_STORE__MANIFEST_BYTES / 2;
     char *error = NULL, *key = kl_xcalloc(1, len);
@@ -168,8 +170,8 @@ static enum kl_rc put_large_key(struct kl_store *s, bool there, struct kl_err *e
     return error ? kl_store__error(error, "cannot write to the store", err) : KL_OK;
 }
 
-/* Three changes of the set of files: the first makes the MANIFEST too large, the second one starts a new
- * one that names the large key's file, the third one without it. */
+/* Forces a new MANIFEST by changing the set of files three times. The first change makes the MANIFEST too large, the
+ * second starts a new one that still lists the file with the large key, and the third starts one without that file. */
 static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
     char *error = NULL;
     KL_TRY(put_large_key(s, true, err));
@@ -180,7 +182,7 @@ static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot write to the store", err) : flush_all(s, err);
 }
 
-/* Removes files that nobody uses; RocksDB does so by itself, but later. */
+/* Makes RocksDB delete unused files now instead of at its next periodic cleanup. */
 static enum kl_rc let_go(struct kl_store *s, struct kl_err *err) {
     char *error = NULL;
     rocksdb_disable_file_deletions(s->db, &error);
@@ -206,11 +208,14 @@ static enum kl_rc wait_for_files(
     return KL_OK;
 }
 
+/* Rewrites all files that may contain deleted data from [from, to) or from the meta and log column families, and waits
+ * until the old files, which it lists in `old`, are deleted. */
 static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slice to, struct files *old,
     const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(wait_for_snapshots(s, stop, err));
     KL_TRY(flush_all(s, err));
-    static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG}; /* what is a scope's has no range of its own there */
+    /* keys in these column families are not grouped by scope */
+    static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG};
     for (size_t i = 0; i < KL_LEN(whole); i++) {
         add_tables(old, s, kl_store__family_name(whole[i]), KL_SLICE_NONE, KL_SLICE_NONE);
     }
@@ -232,7 +237,8 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     add_logs(old, s);
     KL_TRY(renew_manifest(s, err));
     KL_TRY(wait_for_files(s, old, stop, err));
-    kl_store_forget_log(s, UINT64_MAX); /* where old log files are by now; who reads them begins anew */
+    /* delete the old log files, which are now archived; log readers must start over */
+    kl_store_forget_log(s, UINT64_MAX);
     return KL_OK;
 }
 

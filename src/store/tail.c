@@ -1,12 +1,12 @@
-/* Reads what was committed out of RocksDB's write-ahead log, and keeps that log's files until they were read.
+/* Reads commits from RocksDB's write-ahead log, and retains the log files until they have been read.
  *
- * RocksDB moves a log file whose content is in table files to archive/ below the database, where it stays until
- * kl_store_forget_log takes it away. The iterator goes on where it stood when there is more; after a change of files it
- * may ask for a new one, which reads its file from the start.
+ * Once the contents of a log file are flushed, RocksDB moves it to the archive/ directory of the database, where it
+ * remains until kl_store_forget_log deletes it. The log iterator resumes at its position when more commits arrive.
+ * After a switch to a new log file, RocksDB may require a new iterator, which reads its file from the beginning.
  *
- * The family "default" has nothing but what the files of this folder put there, and is passed over. One thing in it
- * counts: the record of a large commit (bulk.c), whose operations are read out of their file in its place. Taking its
- * tables in uses up positions that no commit has. */
+ * The "default" column family contains only internal keys of src/store, so its operations are skipped. The exception is
+ * the record of a large commit (bulk.c), which is replaced by the operations from its operations file. Ingesting the
+ * table files of a large commit consumes positions that belong to no commit. */
 #include "store/internal.h"
 #include "os/os.h"
 
@@ -18,22 +18,25 @@
 #include <unistd.h>
 
 #define ARCHIVE "archive"
-#define RECORD_HEADER 7 /* u32 checksum | u16 length | u8 type; the record begins with its first position */
+/* size of a log record header: u32 checksum | u16 length | u8 type; the record's first position follows */
+#define RECORD_HEADER 7
 #define NEW_ITERATORS 100
-#define KEPT_MAX ((uint64_t)4 << 30) /* of log files, for a reader that does not come on */
+#define KEPT_MAX ((uint64_t)4 << 30) /* maximum total size of the log files retained for a reader that falls behind */
 
-/* Operations in RocksDB's format: batch.c. Those of the family "default" have no number of it. */
+/* Operation tags of RocksDB's batch format (see batch.c). Operations on the "default" column family have no family
+ * id. */
 enum tag { DEFAULT_DELETE = 0, DEFAULT_PUT = 1, DELETE = 4, PUT = 5, DELETE_RANGE = 14, DEFAULT_DELETE_RANGE = 15 };
 
 struct kl_tail {
     struct kl_store *store;
-    uint64_t next;   /* position of the commit that comes next */
-    uint64_t synced; /* what is before it is on disk */
+    uint64_t next;   /* position of the next commit to return */
+    uint64_t synced; /* the log is known to be durable before this position */
     rocksdb_wal_iterator_t *it;
-    rocksdb_writebatch_t *batch; /* the commit that was given last */
+    rocksdb_writebatch_t *batch; /* the commit returned last */
     struct kl_reader ops;
-    struct kl_store__pieces bulk; /* of that commit; while it is open, `ops` reads a piece of it */
-    struct kl_reader rest;        /* of the commit, behind that */
+    /* operations file of the current commit; while it is open, `ops` reads one of its pieces */
+    struct kl_store__pieces bulk;
+    struct kl_reader rest; /* the operations that follow the large commit's record in the current commit */
 };
 
 uint64_t kl_store_next_position(struct kl_store *s) { return kl_store_moment(s) + 1; }
@@ -72,7 +75,8 @@ uint64_t kl_tail_position(const struct kl_tail *t) { return t->next; }
 
 /* ---- commits ---- */
 
-/* What is read may leave the machine: a power cut must not take it here. */
+/* Syncs the log unless the next commit is known to be durable. A commit that is read may be sent to another machine, so
+ * it must not be lost here in a power failure. */
 static enum kl_rc sync_log(struct kl_tail *t, uint64_t end, struct kl_err *err) {
     char *error = NULL;
     if (t->next < t->synced) {
@@ -90,7 +94,8 @@ static enum kl_rc open_iterator(struct kl_tail *t, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot read the store's log", err) : KL_OK;
 }
 
-/* ret_again: there is nothing at the iterator's end, but a new one may find more. */
+/* Moves the log iterator to the next commit, opening it if necessary. Sets *ret_again if this iterator is exhausted but
+ * a new one may find more commits. */
 static enum kl_rc advance(struct kl_tail *t, bool *ret_again, struct kl_err *err) {
     char *error = NULL;
     *ret_again = false;
@@ -111,7 +116,8 @@ static enum kl_rc advance(struct kl_tail *t, bool *ret_again, struct kl_err *err
     return error ? kl_store__error(error, "cannot read the store's log", err) : KL_OK;
 }
 
-/* Whether it follows the tables of a large commit. */
+/* Returns true if these operations can directly follow the ingestion of a large commit, which explains a gap in the
+ * positions before them. */
 static bool follows_bulk(struct kl_reader ops) {
     uint8_t tag = kl_read_u8(&ops);
     uint64_t family = tag == PUT ? kl_read_varint(&ops) : 0;
@@ -121,6 +127,8 @@ static bool follows_bulk(struct kl_reader ops) {
                        : tag == DEFAULT_DELETE && kl_slice_starts_with(key, KL_S(KL_STORE__BULK)));
 }
 
+/* Makes the batch at the log iterator the current commit and sets *ret to its positions. Returns KL_E_NOT_FOUND if
+ * commits before it are missing from the log. */
 static enum kl_rc take_batch(struct kl_tail *t, struct kl_commit_at *ret, struct kl_err *err) {
     uint64_t position;
     size_t len;
@@ -148,7 +156,7 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
         if (t->next == end) {
             return KL_E_END;
         }
-        if (t->next > end) { /* an older copy of the data directory, or a power cut took what was not synced */
+        if (t->next > end) { /* the data directory is an older copy, or unsynced commits were lost in a power failure */
             return kl_fail(err, KL_E_NOT_FOUND, "the store's log ends at %llu, and was read up to %llu",
                 (unsigned long long)end, (unsigned long long)t->next);
         }
@@ -156,7 +164,8 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
         enum kl_rc rc = advance(t, &again, err);
         if (rc == KL_OK && !again) {
             KL_TRY(take_batch(t, ret, err));
-            if (ret->next <= t->next) { /* a new iterator begins with the file, or the commit has no operation */
+            if (ret->next <= t->next) {
+                /* skip commits that a new iterator repeats from the start of its file, and empty commits */
                 drop_batch(t);
                 continue;
             }
@@ -166,7 +175,7 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
         drop_iterator(t);
         KL_TRY(rc);
     }
-    return KL_E_END; /* it is being written to a new file: the next call finds it */
+    return KL_E_END; /* the commit is being written to a new log file; the next call will find it */
 }
 
 /* ---- operations ---- */
@@ -181,7 +190,7 @@ static bool find_family(const struct kl_store *s, uint64_t id, enum kl_cf *ret) 
     return false;
 }
 
-/* The operations of a large commit come now. */
+/* Switches to reading the operations file of a large commit, and saves the rest of the current commit for later. */
 static enum kl_rc open_bulk(struct kl_tail *t, struct kl_slice number, struct kl_err *err) {
     KL_TRY(kl_store__pieces_open(t->store, number, &t->bulk, err));
     t->rest = t->ops;
@@ -189,7 +198,8 @@ static enum kl_rc open_bulk(struct kl_tail *t, struct kl_slice number, struct kl
     return KL_OK;
 }
 
-/* KL_E_END: the commit has no more. */
+/* Points t->ops at the next piece of the operations file or, after the last piece, at the rest of the commit. Returns
+ * KL_E_END if the commit has no more operations. */
 static enum kl_rc next_piece(struct kl_tail *t, struct kl_err *err) {
     struct kl_slice piece;
     if (!t->bulk.file) {
@@ -206,7 +216,7 @@ static enum kl_rc next_piece(struct kl_tail *t, struct kl_err *err) {
     return rc;
 }
 
-/* KL_E_END: of what `ops` reads. */
+/* Decodes the next operation from t->ops, skipping internal keys. Returns KL_E_END when t->ops is exhausted. */
 static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err) {
     struct kl_reader *r = &t->ops;
     while (r->ptr < r->end && !r->failed) {
@@ -229,7 +239,8 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
         if (puts && family == 0 && kl_slice_starts_with(ret->key, KL_S(KL_STORE__BULK))) {
             KL_TRY(open_bulk(t, kl_slice_from(ret->key, sizeof(KL_STORE__BULK) - 1), err));
         } else if (!t->bulk.file && puts && family == 0 && kl_slice_eq(ret->key, KL_S(KL_STORE__AGAIN))) {
-            kl_reader_init(r, KL_SLICE_NONE); /* its operations were read where the record is */
+            /* skip a replayed batch: its operations were already returned with the large commit's record */
+            kl_reader_init(r, KL_SLICE_NONE);
         }
     }
     return r->failed ? kl_fail(err, KL_E_CORRUPT, "the store's log has a damaged commit") : KL_E_END;
@@ -248,7 +259,7 @@ enum kl_rc kl_tail_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err) 
 /* ---- files ---- */
 
 struct log_file {
-    uint64_t number, first, bytes; /* first: position; 0: not known */
+    uint64_t number, first, bytes; /* `first` is the first position in the file, or 0 if it is unknown */
 };
 struct log_files {
     struct log_file *all;
@@ -291,7 +302,7 @@ static void list_archive(DIR *dir, struct log_files *ret) {
 
 void kl_store_forget_log(struct kl_store *s, uint64_t before) {
     kl_autofree char *path = kl_xprintf("%s/" ARCHIVE, s->path);
-    /* On a full disk writes come first. */
+    /* If disk space is low, retain nothing: writes take priority over log readers. */
     uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : KEPT_MAX;
     kl_store__forget_bulks(s, before, most);
     DIR *dir = opendir(path);
@@ -304,7 +315,8 @@ void kl_store_forget_log(struct kl_store *s, uint64_t before) {
         bytes += f.all[i].bytes;
     }
     for (size_t i = 0; i < f.n; i++) {
-        /* A file ends where the next one begins; that of the last one is not in this folder. */
+        /* A file ends where the next one begins. The successor of the last archived file is not in this directory, so
+         * the end of that file is unknown. */
         bool was_read = before == UINT64_MAX || (i + 1 < f.n && f.all[i + 1].first <= before && f.all[i + 1].first > 0);
         if (!was_read && bytes <= most) {
             break;

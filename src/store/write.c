@@ -1,18 +1,18 @@
 /* Commits.
  *
- * Durability. A commit becomes one record of the write-ahead log, however many batches it has: after a crash all of it
- * is there or nothing. A synced commit returns after fdatasync of the log. RocksDB syncs every log file that still has
- * unsynced bytes, so this also holds when a memtable switch opens a new one in between.
+ * A commit becomes one record of the write-ahead log regardless of its number of batches, so it is atomic across a
+ * crash. A synced commit returns after fdatasync of the log. RocksDB syncs every log file that has unsynced bytes, so
+ * this also holds if a memtable switch opens a new log file in between.
  *
- * Failure. After a failed commit the disk's content is unknown: after a failed fsync the kernel may have dropped the
- * pages. So the store refuses all further writes until the process restarts and recovers from the log. Reads go on. A
- * full disk is not waited for: room.c refuses writes before.
+ * After a failed commit, the contents of the disk are unknown, because the kernel may drop dirty pages when fsync
+ * fails. The store therefore rejects all further writes until the process restarts and recovers from the log. Reads
+ * continue to work. To avoid such a failure on a full disk, disk_space.c rejects writes before the disk fills up.
  *
- * Any thread. */
+ * The functions can be called from any thread. */
 #include "store/internal.h"
 
-/* RocksDB would try to recover by itself once there is room again, through files it must no longer
- * write to. It has to leave everything as it is: the next start reads what the disk really holds. */
+/* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
+ * space again, using files that it must no longer write to. The next startup has to read what is actually on disk. */
 static void give_up(struct kl_store *s) {
     if (!atomic_exchange_explicit(&s->failed, true, memory_order_acq_rel)) {
         rocksdb_cancel_all_background_work(s->db, 0);
@@ -38,7 +38,8 @@ enum kl_rc kl_store__write(
     return kl_store__end_write(s, error, "cannot commit", err);
 }
 
-/* Several batches become one by putting their operations behind one header. */
+/* Merges batches by concatenating their operations after a single header. Initializes `out`, which the caller frees
+ * even after an error. */
 static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf *out, struct kl_err *err) {
     uint32_t count = 0;
     size_t bytes = KL_BATCH__HEADER;
@@ -75,7 +76,7 @@ static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
-/* For kl_store__reclaim_ranges. */
+/* Adds the approximate size of the batches' range deletions to the counters that kl_store__reclaim_ranges uses. */
 static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
     struct kl_op op;
     for (size_t i = 0; i < n; i++) {
@@ -88,6 +89,8 @@ static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, si
     }
 }
 
+/* Checks the disk space and writes the batches as one atomic write. Does nothing if all of them are empty. The caller
+ * holds the commits lock. */
 static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     size_t dirty = 0, bytes = 0;
     bool ranges = false;
@@ -115,18 +118,20 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     return kl_fault_check("store.committed", err);
 }
 
-/* Alone, and seen when it is whole. After a failure that leaves open how much of it is there, nobody sees any of it. */
+/* Commits batches that include a large commit. It excludes all other commits, and becomes visible only when it is
+ * complete. After a failure that may have applied part of it, all of it stays hidden. */
 static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     pthread_rwlock_wrlock(&s->commits);
     kl_store__hide(s);
-    kl_store__record_bulks(batches, n, true); /* first: after a failed sync the record may be there all the same */
+    /* mark first, because the record may reach the disk even if the sync fails */
+    kl_store__record_bulks(batches, n, true);
     enum kl_rc rc = commit(s, batches, n, true, err);
     if (rc == KL_E_DISK_FULL) {
         kl_store__record_bulks(batches, n, false); /* nothing was written */
     }
     if (rc == KL_OK) {
         rc = kl_store__take_bulks(s, batches, n, err);
-        rc = rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* some of it is there */
+        rc = rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* part of the commit is already written, so it cannot be retried */
     }
     if (rc == KL_OK || rc == KL_E_DISK_FULL) {
         kl_store__show(s);
