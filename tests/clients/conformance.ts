@@ -1,4 +1,4 @@
-// Runs the conformance suite of Durable Streams as its registry has it.
+// Runs the unmodified Durable Streams conformance suite from npm.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -10,7 +10,7 @@ import { installed } from './example.js';
 
 export const SET = 'durable-streams';
 
-// The suite sends no credentials, so its fetch gets the header.
+// The suite sends no credentials, so this entry point wraps fetch() to add the Authorization header.
 const entry = `
 import { runConformanceTests } from '@durable-streams/server-conformance-tests';
 const plain = globalThis.fetch;
@@ -26,14 +26,17 @@ interface Report {
   testResults: { assertionResults: { fullName: string; status: string; failureMessages: string[] }[] }[];
 }
 
-/** A folder in which programs find the packages. */
+/** Creates a temporary directory in which programs can import the Durable Streams packages. */
 export function project(): string {
   const dir = makeTempDir();
   symlinkSync(installed(SET, 'node_modules'), join(dir, 'node_modules'));
   return dir;
 }
 
-/** None of the tests whose names match may fail. Returns the names of the others. */
+/**
+ * Runs the tests whose names match `pattern`, and asserts that none fails. Returns the names of the passed and the
+ * skipped tests.
+ */
 export async function runConformance(t: TestContext, streams: string, token: string, pattern = '.') {
   const dir = project();
   writeFileSync(join(dir, 'conformance.test.mjs'), entry);

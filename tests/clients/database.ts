@@ -1,5 +1,5 @@
-// The server that a client is tried against: KalamDB, or with KL_CLIENTS_POSTGRES=1 PostgreSQL, which shows that the
-// tests themselves are right. KL_CLIENTS_TRACE=file notes the statements and errors of clients.
+// Starts the database that a client is tested against. This is KalamDB, or PostgreSQL if KL_CLIENTS_POSTGRES=1, which
+// validates the tests themselves. KL_CLIENTS_TRACE=file logs the clients' statements and errors to a file.
 import { appendFileSync } from 'node:fs';
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type NetConnectOpts, type Socket } from 'node:net';
@@ -14,8 +14,8 @@ export interface Database {
 
 const trace = process.env.KL_CLIENTS_TRACE;
 
-// A client's first messages have no type, and begin with the 0 of their length. A server's first answer may be a
-// lone N: no TLS.
+// Calls `callback` for each protocol message on the socket. A client's first messages have no type byte, and start with
+// the zero high byte of their length. A server's first response may be a single N, which declines TLS.
 function onMessages(socket: Socket, take: (type: string, fields: string[]) => void): void {
   let pending = Buffer.alloc(0);
   let first = true;
@@ -70,7 +70,7 @@ async function startPostgres(account: string): Promise<Database> {
   return await relay({ path: join(postgres.dir, '.s.PGSQL.5432') }, () => postgres.stop());
 }
 
-/** An empty database, and the account that this statement makes. */
+/** Starts an empty database, and runs `account`, a statement that creates the test's user. */
 export async function startDatabase(account: string): Promise<Database> {
   if (process.env.KL_CLIENTS_POSTGRES) {
     return await startPostgres(account);

@@ -1,4 +1,4 @@
-// A new Django project: its first migrations, and its admin as a browser uses it.
+// Tests a new Django project: runs its initial migrations, and uses its admin site as a browser would.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { freePort } from '../it/lib/ports.js';
@@ -24,7 +24,7 @@ class Browser {
   open(path: string): Promise<string> {
     return this.request(path, 200);
   }
-  /** Opens a form and sends it. One that is accepted leads to another page. */
+  /** Opens a form and submits it. Django responds to an accepted form with a redirect. */
   async submit(path: string, fields: Record<string, string>, status = 302): Promise<string> {
     await this.open(path);
     const csrfmiddlewaretoken = this.cookies.get('csrftoken')!;
@@ -66,7 +66,7 @@ testExample('Django', { skip: missing('python') }, async (example) => {
   const counts = 'SELECT (SELECT count(*) FROM django_admin_log), (SELECT count(*) FROM auth_user_groups)';
   assert.equal(await example.shell(`psql -Atc '${counts}'`), '4|0');
 
-  // And all the way back.
+  // Roll back the migrations.
   await example.shell('python manage.py migrate contenttypes zero');
   assert.doesNotMatch(await example.shell(`psql -Atc '\\dt'`), /auth_/);
 });

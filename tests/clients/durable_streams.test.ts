@@ -1,4 +1,4 @@
-// Durable Streams' own conformance suite, client and transport for the AI SDK, unchanged, against /v1/streams/.
+// Runs the unmodified Durable Streams conformance suite, client and AI SDK transport against /v1/streams/.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -30,12 +30,12 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
   });
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
-  test('the conformance suite, without what takes seconds: slow/ has all of it', async (t) => {
+  test('the conformance suite passes, excluding the slow tests that run in slow/', async (t) => {
     const slow = 'Property-Based|chunk-size pagination|TTL Expiration Behavior|Fork - TTL';
     assert.ok((await runConformance(t, streams, alice.token, `^(?!.*(${slow}))`)).passed.length >= 290);
   });
 
-  test('a producer writes words that a reader follows, spaces and lines included, and they become a row', async () => {
+  test("readers receive a producer's words with all whitespace intact, and the stream is stored in a row", async () => {
     const { DurableStream, IdempotentProducer, stream } = load('client');
     const url = `${streams}/into/chat.messages/body/m1`;
     const headers = { authorization: `Bearer ${alice.token}` };
@@ -58,7 +58,7 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
     assert.equal(await alice.value("SELECT body FROM chat.messages WHERE id = 'm1'"), words.join(''));
   });
 
-  test("the AI SDK's transport writes an answer, and resumes it with the cookie of a login", async () => {
+  test("the AI SDK transport streams a response, and resumes it with a login cookie", async () => {
     const dir = project();
     writeFileSync(join(dir, 'chat.mjs'), `
       import { createDurableChatTransport, toDurableStreamResponse } from '@durable-streams/aisdk-transport';
@@ -89,7 +89,7 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
     assert.equal(await alice.value("SELECT parts -> 1 ->> 'delta' FROM chat.messages WHERE id = 'm2'"), ' again');
   });
 
-  test('the program in docs/streams.md prints what the page says', async () => {
+  test('the program in docs/streams.md prints the documented output', async () => {
     const dir = project();
     const page = readFileSync(join(root, 'docs/streams.md'), 'utf8');
     const [, program, printed] = /^```js\n([^]*?)^```\n[^]*?^```text\n([^]*?)^```/m.exec(page)!;

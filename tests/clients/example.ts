@@ -1,7 +1,7 @@
-// Runs a section of docs/drivers.md, postgres.md or mcp.md in a folder of its own, against a server of its own.
+// Runs a section of docs/drivers.md, postgres.md or mcp.md in a temporary directory, against a dedicated server.
 //
-// A block whose first line is a comment with a file's name is that file. A `sh` block must succeed. In a `console`
-// block each line that begins with `$ ` is a command, and the lines after it are what it must print.
+// A code block whose first line is a comment with a file name is written to that file. A `sh` block must succeed. In a
+// `console` block, each line that starts with `$ ` is a command, and the following lines are its expected output.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { startDatabase } from './database.js';
 
 export const root = resolve(fileURLToPath(import.meta.url), '../../..');
 
-/** Where scripts/setup-clients.sh installs a set of clients. */
+/** Returns a path in the directory where scripts/setup-clients.sh installs a set of clients. */
 export const installed = (set: string, ...path: string[]) => join(root, 'build/deps/clients', set, ...path);
 
 export function missing(set: string): string | undefined {
@@ -41,7 +41,7 @@ export class Example {
       PGHOST: '127.0.0.1', PGPORT: String(port), PGUSER: 'app', PGPASSWORD: 'SecureKey123!', PGDATABASE: 'kalam',
       DATABASE_URL: `postgres://app:SecureKey123!@127.0.0.1:${port}/kalam`,
       NODE_TEST_CONTEXT: undefined, FORCE_COLOR: undefined,
-      DO_NOT_TRACK: '1', CHECKPOINT_DISABLE: '1', // dbt and Prisma report to their makers otherwise
+      DO_NOT_TRACK: '1', CHECKPOINT_DISABLE: '1', // disables the telemetry of dbt and Prisma
     };
     for (const { text } of blocksOf(section)) {
       const name = /^(?:#|\/\/) ([\w./]+\.\w+)\n/.exec(text)?.[1];
@@ -62,13 +62,13 @@ export class Example {
     this.env.PATH = `${folder}:${this.env.PATH}`;
   }
 
-  /** The packages of a set from npm, and a Node that is new enough for all of them. */
+  /** Makes a set's npm packages available, and selects a Node version that is recent enough for all of them. */
   usePackages(set: string): void {
     symlinkSync(installed(set, 'node_modules'), join(this.dir, 'node_modules'));
     this.addToPath(join(root, `build/deps/nodes/node_modules/node22-${process.arch}/bin`));
   }
 
-  /** What the commands print. Fails when one of them does. */
+  /** Runs shell commands and returns their standard output. Rejects if any command fails. */
   shell(commands: string): Promise<string> {
     return new Promise((done, fail) => {
       const options = { cwd: this.dir, env: this.env, timeout: 600_000 };
@@ -78,7 +78,7 @@ export class Example {
     });
   }
 
-  /** The commands of the section, in their order. */
+  /** Runs the section's commands in order, and checks their output. */
   async run(): Promise<void> {
     const blocks = blocksOf(this.section).filter(({ kind }) => kind === 'sh' || kind === 'console');
     assert.ok(blocks.length > 0);
@@ -94,7 +94,10 @@ export class Example {
   }
 }
 
-/** The body finds the files of the section written, and the account and table of "Before you begin" made. */
+/**
+ * Declares a test for a section of the documentation. Before `body` runs, the section's files are written, and the
+ * account and table of "Before you begin" are created.
+ */
 export function testExample(section: string, options: { name?: string; skip: string | undefined },
   body: (example: Example) => Promise<void>): void {
   test(options.name ?? section, { skip: options.skip ?? Postgres.missing() }, async () => {

@@ -1,5 +1,6 @@
-// The official clients of the Model Context Protocol, in both eras: each lists and calls everything. The examples of
-// docs/mcp.md, the scenarios of the protocol's conformance suite that need no tools of its own, and the size of ours.
+// Tests the official Model Context Protocol clients with both protocol revisions: each lists and calls every tool. Also
+// runs the examples of docs/mcp.md and the conformance scenarios that need no special tools, and checks the size of the
+// tool definitions.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -10,7 +11,7 @@ import { Server } from '../it/lib/server.js';
 import { Example, installed, missing, root } from './example.js';
 
 let server: Server;
-let agent: Agent; // of the document
+let agent: Agent; // the agent that the setup example in the documentation creates
 
 before(async () => {
   server = await Server.start();
@@ -31,7 +32,8 @@ function exampleOf(section: string, set: string, as = agent): Example {
   return example;
 }
 
-// Each program makes the calls of $CALLS, where `undo` takes back the write before it, and prints a `Seen`.
+// The output of each client program. A program makes the tool calls in $CALLS, in which `undo` reverts the preceding
+// write, and prints this object as JSON.
 interface Seen {
   version: string;
   tools: string[];
@@ -108,7 +110,7 @@ const CLIENTS = [
   ['Python 2', 'mcp-python', '2026-07-28', newPython('auto')],
 ];
 
-describe('each client lists and calls everything', { concurrency: 2 }, () => {
+describe('each official client lists and calls every tool', { concurrency: 2 }, () => {
   CLIENTS.forEach(([who, set, version, program], i) => test(`${who}, ${version}`, { skip: missing(set) }, async () => {
     await server.root().all(`CREATE NAMESPACE n${i}; CREATE TOPIC n${i}.jobs`);
     const scopes = `SCOPE = 'read, write, define, topic', NAMESPACE = 'n${i}'`;
@@ -149,7 +151,7 @@ for (const [section, set] of [['From TypeScript', 'mcp'], ['From Python', 'mcp-p
   test(`docs/mcp.md: ${section}`, { skip: missing(set) }, async () => await exampleOf(section, set).run());
 }
 
-test('the six tools take fewer than 1,200 tokens', { skip: missing('mcp') }, async (t) => {
+test('the definitions of the six tools use fewer than 1,200 tokens', { skip: missing('mcp') }, async (t) => {
   const { tools } = await agent.result<{ tools: unknown[] }>('tools/list');
   assert.equal(tools.length, 6);
   const { encode } = createRequire(installed('mcp', 'package.json'))('gpt-tokenizer/encoding/o200k_base');
@@ -158,8 +160,8 @@ test('the six tools take fewer than 1,200 tokens', { skip: missing('mcp') }, asy
   assert.ok(count > 300 && count < 1200, `${count} tokens`);
 });
 
-// The suite sends no token: a module that is loaded before it adds one to every request.
-test('the conformance suite', { skip: missing('mcp') }, async () => {
+// The suite sends no token, so a preloaded module adds one to every request.
+test('the applicable scenarios of the MCP conformance suite pass', { skip: missing('mcp') }, async () => {
   const example = exampleOf('From TypeScript', 'mcp');
   example.write('token.mjs', `import { subscribe } from 'node:diagnostics_channel';
     subscribe('undici:request:create', ({ request }) =>

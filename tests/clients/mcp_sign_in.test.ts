@@ -1,5 +1,5 @@
-// The official TypeScript clients of MCP, of both eras: they sign in by OAuth from the address alone, and come through
-// `kalam mcp`.
+// Checks that the old and new official TypeScript MCP clients can sign in with OAuth given only the server's URL, and
+// can connect through `kalam mcp`.
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
@@ -15,7 +15,10 @@ const eras = [
   { name: 'old', modules: ['index', 'streamableHttp', 'stdio'].map((m) => `sdk/client/${m}.js`), options: {} },
 ];
 
-/** An OAuthClientProvider that remembers, and opens no browser. */
+/**
+ * Returns an OAuthClientProvider that stores its state in memory, and records the authorization URL instead of opening
+ * a browser.
+ */
 function newProvider() {
   const kept: Record<string, unknown> = {};
   const keep = (name: string) => (value: unknown) => void (kept[name] = value);
@@ -37,7 +40,7 @@ function newProvider() {
 }
 
 for (const { name, modules, options } of eras) {
-  test(`the ${name} client`, { skip: missing('mcp') }, async (t) => {
+  test(`the ${name} MCP client works with OAuth and with kalam mcp`, { skip: missing('mcp') }, async (t) => {
     const sdk = Object.assign({}, ...modules.map((m) => load(`@modelcontextprotocol/${m}`)));
     const server = await Server.start();
     const clients: { close(): Promise<void> }[] = [];

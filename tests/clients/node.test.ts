@@ -1,4 +1,4 @@
-// Drivers and a query builder from npm.
+// Tests PostgreSQL drivers and a query builder from npm.
 import { missing, testExample } from './example.js';
 
 for (const section of ['node-postgres', 'postgres.js', 'Kysely']) {
@@ -8,7 +8,7 @@ for (const section of ['node-postgres', 'postgres.js', 'Kysely']) {
   });
 }
 
-// It asks for the types of arrays when it connects.
+// Version 3 of postgres.js queries the array types when it connects.
 testExample('postgres.js', { name: 'postgres.js 3', skip: missing('node') }, async (example) => {
   example.usePackages('node');
   example.write('books.mjs', example.read('books.mjs').replace("from 'postgres'", "from 'postgres3'"));

@@ -1,4 +1,5 @@
-// psql 15, which is Debian's, and 17 where it is installed: its backslash commands ask the catalog in other words.
+// Tests psql 15 from Debian, and psql 17 if it is installed, because its backslash commands send different catalog
+// queries.
 import assert from 'node:assert/strict';
 import { installed, missing, testExample } from './example.js';
 

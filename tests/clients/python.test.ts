@@ -1,4 +1,4 @@
-// Drivers from PyPI, and SQLAlchemy.
+// Tests PostgreSQL drivers from PyPI, and SQLAlchemy.
 import { installed, missing, testExample } from './example.js';
 
 for (const section of ['psycopg 3', 'psycopg 2', 'asyncpg', 'SQLAlchemy']) {

@@ -1,4 +1,4 @@
-// The examples of docs/postgres.md for live queries, notifications, COPY, cursors and advisory locks.
+// Runs the examples of docs/postgres.md for live queries, notifications, COPY, cursors and advisory locks.
 import { installed, missing, testExample } from './example.js';
 
 const ours = process.env.KL_CLIENTS_POSTGRES ? 'PostgreSQL has no live queries or topics' : undefined;

@@ -1,5 +1,5 @@
-/* Tokens of agents. The input is a list of scopes, a secret, and a record behind its key, whose length is the first
- * byte. */
+/* Fuzzes the parsers for agent tokens. The whole input is parsed as a scope list and as a secret. It is also decoded as
+ * a key followed by a token record, where the first byte is the key's length. */
 #include "auth/agent.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,5 +1,5 @@
-/* Any text as the list of a backup, under the checksum that belongs to it: nothing crashes, and what was read is
- * written and read as the same. */
+/* Fuzzes the backup manifest decoder. A valid checksum is appended to the input so that decoding gets past the checksum
+ * test. An accepted manifest must be unchanged by another round of encoding and decoding. */
 #include "engine/backup/folder_internal.h"
 
 #include <inttypes.h>

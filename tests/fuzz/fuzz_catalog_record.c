@@ -1,6 +1,5 @@
-/* Any bytes as a record of the catalog: nothing crashes, what is refused has words, and what is
- * accepted can be used, rows under its layouts included, and is the same after another round
- * through encoder and decoder.
+/* Fuzzes the decoders of catalog records. A rejected record must produce an error message. An accepted record must be
+ * usable, including for reading rows with its layouts, and must be unchanged by another round of encoding and decoding.
  *
  * Input: u8 kind of record (mod 4) | record. */
 #include "catalog/internal.h"
@@ -37,11 +36,12 @@ static void namespace(struct kl_slice rec) {
         return;
     }
     kl_catalog__ns_encode(&out, &ns->pub);
-    KL_ASSERT(out.len <= rec.len); /* a length may have been written longer than need be */
+    KL_ASSERT(out.len <= rec.len); /* the input may encode a length with more bytes than necessary */
     kl_buf_deinit(&out);
     kl_catalog__ns_unref(ns);
 }
 
+/* Decodes a storage record, and checks that it is stable under encoding and decoding. */
 static void storage(struct kl_slice rec) {
     struct kl_catalog__storage *a, *b;
     struct kl_err err = {0};
@@ -61,7 +61,7 @@ static void storage(struct kl_slice rec) {
     kl_catalog__storage_unref(b);
 }
 
-/* A row of NULLs under each version, read under the newest. */
+/* Encodes a row of NULLs with each schema version of the table, and reads it with the newest version. */
 static void read_rows(struct kl_table *t) {
     struct kl_arena arena;
     kl_arena_init(&arena, 4u << 20);
@@ -87,6 +87,7 @@ static void read_rows(struct kl_table *t) {
     kl_arena_deinit(&arena);
 }
 
+/* Exercises a decoded table: prints its definition, validates its column references and reads rows. */
 static void use_table(struct kl_table *t) {
     struct kl_buf out = {0};
     for (size_t v = 0; v < t->n_versions; v++) {
@@ -105,6 +106,7 @@ static void use_table(struct kl_table *t) {
     read_rows(t);
 }
 
+/* Decodes a table record, exercises the table, and checks that it is stable under encoding and decoding. */
 static void table(struct kl_slice rec) {
     struct kl_table *a, *b;
     struct kl_err err = {0};

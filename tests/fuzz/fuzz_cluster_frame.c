@@ -1,9 +1,11 @@
-/* Any bytes as what another member sends: a greeting, a verdict, a hello, and frames with messages. Nothing crashes, no
- * message is larger than it said, and what was read is written as the same bytes. */
+/* Fuzzes the data that one cluster member receives from another: the greeting, its reply, the hello message, and frames
+ * with Raft messages. Decoding must not crash or exceed the declared size, and a decoded message must encode to the
+ * same bytes. */
 #include "cluster/link.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Parses the input as each of the three handshake messages. */
 static void greet(struct kl_slice in) {
     static struct kl__keys keys;
     const struct kl__key *key = NULL;
@@ -16,7 +18,8 @@ static void greet(struct kl_slice in) {
     key = NULL;
     KL_ASSERT(kl__verdict_read(&keys, in, &key, NULL) != KL_OK || key);
     if (kl__hello_decode(in, &h, NULL) == KL_OK) {
-        struct kl_buf once = {0}, twice = {0}; /* the input itself may encode a flag or a length differently */
+        /* compare two encodings, because the input may encode a flag or a length differently */
+        struct kl_buf once = {0}, twice = {0};
         kl__hello_encode(&once, &h);
         KL_ASSERT(kl__hello_decode(kl_buf_view(&once), &h, NULL) == KL_OK);
         kl__hello_encode(&twice, &h);
@@ -54,7 +57,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         } else if (a.wanted == 0) {
             check_message(&a.m, f.body);
         }
-        if (a.wanted > (16u << 20)) { /* a member may send so much; a fuzzer need not */
+        if (a.wanted > (16u << 20)) { /* members may send messages this large, but fuzzing them is not useful */
             break;
         }
     }

@@ -1,5 +1,5 @@
-/* Any bytes as a segment of the log, and as a list of members: nothing crashes, what is accepted is written as the same
- * bytes, and libraft, which checks nothing, can read the list. */
+/* Fuzzes the decoders of Raft log segments and member lists. Accepted input must encode to the same bytes. An accepted
+ * member list must also be safe for libraft's decoder, which does not validate its input. */
 #include "cluster/core.h"
 #include "cluster/segment.h"
 
@@ -7,6 +7,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Decodes a member list and, if it is valid, passes it to libraft and encodes it again. */
 static void read_members(struct kl_slice bytes) {
     struct kl__member members[KL__MAX_MEMBERS];
     struct raft_configuration list;
@@ -15,13 +16,14 @@ static void read_members(struct kl_slice bytes) {
     if (!kl__members_decode(bytes, members, &n)) {
         return;
     }
-    void *exact = kl_xmalloc(bytes.len); /* so that a sanitizer sees what is read behind it */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    void *exact = kl_xmalloc(bytes.len);
     memcpy(exact, bytes.ptr, bytes.len);
     KL_ASSERT(raft_configuration_decode(&(struct raft_buffer){exact, bytes.len}, &list) == 0 && list.n == n);
     raft_configuration_close(&list);
     free(exact);
     kl__members_encode(members, n, &again);
-    KL_ASSERT(kl_slice_starts_with(bytes, kl_slice(again.data, again.len - 7))); /* the rest fills up to 8 bytes */
+    KL_ASSERT(kl_slice_starts_with(bytes, kl_slice(again.data, again.len - 7))); /* the last 7 bytes may be padding */
     kl_buf_deinit(&again);
 }
 

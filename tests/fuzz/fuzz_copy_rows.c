@@ -1,7 +1,7 @@
-/* Any text as rows of COPY or of an import, in each of its formats: nothing crashes, rows and their lines do not depend
- * on the pieces in which the text comes, and what the text format writes it reads back.
+/* Fuzzes the row readers of COPY and imports in every format. The rows and their line numbers must not depend on how
+ * the input is split into chunks, and any value that is written in the text format must read back unchanged.
  *
- * Input: u8 format | u8 size of the pieces, 0: 64 KiB | u8 what is known of the file | text. */
+ * Input: u8 format | u8 chunk size (0 means 64 KiB) | u8 reader flags | text. */
 #include "copy/copy.h"
 
 #include <stdlib.h>
@@ -15,9 +15,10 @@ static const struct kl_type types[] = {KL_TYPE(BIGINT), KL_TYPE(TEXT), KL_TYPE(J
 
 struct taken {
     struct kl_buf rows;
-    enum kl_rc rc; /* why there were no more */
+    enum kl_rc rc; /* the result code that ended reading */
 };
 
+/* Checks that a cell that is written in PostgreSQL's text format reads back unchanged. */
 static void check_text_format(struct kl_slice text) {
     struct kl_buf line = {0};
     struct kl_copy_input in;
@@ -33,7 +34,7 @@ static void check_text_format(struct kl_slice text) {
     kl_copy_reader_init(&r, &in, KL_COPY_TEXT);
     kl_copy_add_column(&names, KL_S("a"), KL_TYPE(TEXT), false);
     r.names = &names;
-    if (line.len > 0) { /* else it is a file without lines */
+    if (line.len > 0) { /* empty input has no rows */
         KL_ASSERT(kl_copy_next(&r, &row, &err) == KL_OK && row.fault == NULL);
         KL_ASSERT(row.cells[0].kind == KL_COPY_QUOTED && kl_slice_eq(row.cells[0].text, text));
     }
@@ -88,6 +89,8 @@ static enum kl_rc take_first(struct kl_copy_reader *r, struct kl_err *err) {
     return r->names->n == 0 ? kl_copy_csv_header(r, err) : kl_copy_csv_delimiter(r, err);
 }
 
+/* Feeds `text` to a reader in chunks of `step` bytes, and returns the serialized rows and the final result code. The
+ * caller frees the rows. */
 static struct taken take(struct kl_slice text, size_t step, enum kl_copy_format format, uint8_t known) {
     struct kl_copy_input in = {.name = "text", .line = 1};
     struct kl_copy_columns names = {0};

@@ -1,4 +1,4 @@
-/* Any bytes as the record of a durable stream, and as an offset. What is accepted is written back as what it was. */
+/* Fuzzes the decoders of durable stream records and offsets. Accepted input must be unchanged by a round trip. */
 #include "engine/durable/internal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,7 +1,7 @@
-/* Any bytes as the record of a file, as a reference in a row, and as a name in an address: nothing crashes, and what is
- * written of a file is read back as the same.
+/* Fuzzes the decoders for FILE columns. A decoded file record must be unchanged by a round trip, and its reference and
+ * stored name must parse back to its ID.
  *
- * Input: all of it is a record, a reference and a name. */
+ * The whole input is parsed as a file record, as a reference in a row, and as a file name in a URL. */
 #include "base/json.h"
 #include "file/file.h"
 
@@ -40,7 +40,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_file f;
     struct kl_err err;
     int64_t id;
-    char *copy = malloc(size + !size); /* in its exact size */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    char *copy = malloc(size + !size);
     memcpy(copy, data, size);
     struct kl_slice text = kl_slice(copy, size);
     if (kl_file_decode(text, 42, &f, &err) == KL_OK) {

@@ -1,9 +1,10 @@
-/* Scalar functions, operators and casts over arbitrary arguments: nothing crashes, nothing leaves
- * its memory, texts come out as valid UTF-8, and a constant gives what a column gives.
+/* Fuzzes scalar functions, operators and casts with arbitrary arguments. Evaluation must be memory-safe, string results
+ * must be valid UTF-8, and constant arguments must give the same result as column arguments.
  *
- * Input: u8 length, name of a function or operator (any other bytes pick one) | arguments, each:
- * u8 kind | u8 length, bytes. An argument is text, an untyped literal, NULL, or its text cast to a
- * type. */
+ * Input: u8 length, name of a function or operator | arguments, each as u8 kind | u8 length, bytes.
+ *
+ * An unknown name is hashed to select a function, operator or cast. An argument is a string, an untyped literal, NULL,
+ * or a string that is cast to a type. */
 #include "sql/func/func.h"
 #include <stdlib.h>
 #include <xxhash.h>
@@ -62,14 +63,15 @@ static bool read_input(const uint8_t *data, size_t size, struct input *ret) {
         ret->kinds[ret->n] = kl_read_u8(&r);
         struct kl_slice text = read_text(&r);
         if (!kl_utf8_valid(text) || (text.len && memchr(text.ptr, 0, text.len))) {
-            return false; /* never gets as far as a value */
+            return false; /* such strings are rejected before they can become values */
         }
         ret->texts[ret->n++] = text;
     }
     return !r.failed;
 }
 
-/* As a column: the text is slot i. */
+/* Builds argument `i`. If `column` is set, a string argument is read from slot `i` instead of being a constant. Returns
+ * false on error. */
 static bool argument(struct kl_expr_builder *b, const struct input *in, size_t i, bool column, struct kl_expr **ret) {
     struct kl_err err;
     unsigned kind = in->kinds[i] % (KIND_TYPE + KL_LEN(types));
@@ -89,6 +91,7 @@ static bool argument(struct kl_expr_builder *b, const struct input *in, size_t i
     return rc == KL_OK;
 }
 
+/* Builds the function call, operator or cast that the input selects. */
 static enum kl_rc build(
     struct kl_expr_builder *b, const struct input *in, bool column, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[ARGS];
@@ -118,7 +121,8 @@ static enum kl_rc build(
 
 static bool internal(const struct input *in) { return in->what < KL_LEN(functions) && functions[in->what][0] == ':'; }
 
-/* The result as text, or the code of its error. */
+/* Builds and evaluates the expression, writes its value to `out` as text, and returns the result code. Sets *ret_stable
+ * to false if the expression is volatile. */
 static enum kl_rc run(const struct input *in, bool column, struct kl_buf *out, bool *ret_stable) {
     struct kl_arena arena;
     struct kl_val row[ARGS];
@@ -145,18 +149,20 @@ static enum kl_rc run(const struct input *in, bool column, struct kl_buf *out, b
     if (rc == KL_OK && !v.null) {
         kl_val_to_text(&v, out);
         KL_ASSERT(v.type != KL_T_TEXT || kl_utf8_valid(kl_val_slice(&v)));
-        /* Those with a colon are for other functions only, and trust what they are given. */
+        /* Functions whose names start with a colon are internal and do not validate their arguments, so they may return
+         * invalid JSON. */
         KL_ASSERT(v.type != KL_T_JSON || kl_json_valid(kl_val_slice(&v)) || internal(in));
     }
     kl_arena_deinit(&arena);
     return rc;
 }
 
-/* Memory ends at different places; what is refused of a constant is refused while building, and may
- * never be met in a column. */
+/* Returns false for errors that may legitimately differ between constants and columns. Memory runs out at different
+ * points, and an unsupported constant is rejected at build time, while the same column value may never be evaluated. */
 static bool comparable(enum kl_rc rc) { return rc != KL_E_NOMEM && rc != KL_E_TOO_LARGE && rc != KL_E_UNSUPPORTED; }
 
-/* Beside a NULL a column that would fail is not looked at. */
+/* Returns true if any argument is NULL. In that case, a column argument that would cause an error may not be
+ * evaluated. */
 static bool has_null(const struct input *in) {
     for (size_t i = 0; i < in->n; i++) {
         if (in->kinds[i] % (KIND_TYPE + KL_LEN(types)) == KIND_NULL) {

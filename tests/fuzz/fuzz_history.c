@@ -1,7 +1,5 @@
-/* Any bytes as the record of a change and as an entry of history: nothing crashes, and what is written of either is
- * read back as the same.
- *
- * Input: all of it is a record, and an entry. */
+/* Fuzzes the decoders of row history. The whole input is decoded both as a change record and as a history entry, and
+ * each decoded value must be unchanged by a round trip. */
 #include "engine/history/format.h"
 
 #include <stdlib.h>
@@ -10,6 +8,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Decodes a change record, and checks that it is stable under encoding and decoding. */
 static void check_record(struct kl_slice bytes) {
     struct kl_buf once = {0}, twice = {0};
     struct kl__change_record c;
@@ -27,6 +26,7 @@ static void check_record(struct kl_slice bytes) {
     kl_buf_deinit(&twice);
 }
 
+/* Decodes a history entry, and checks that its old and new rows survive encoding and decoding. */
 static void check_entry(struct kl_slice bytes) {
     struct kl_buf room = {0}, room_again = {0}, value = {0};
     struct kl__history_entry x, again;
@@ -49,7 +49,8 @@ static void check_entry(struct kl_slice bytes) {
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
-    char *copy = malloc(size + !size); /* in its exact size */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    char *copy = malloc(size + !size);
     memcpy(copy, data, size);
     check_record(kl_slice(copy, size));
     check_entry(kl_slice(copy, size));

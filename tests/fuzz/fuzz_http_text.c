@@ -1,5 +1,5 @@
-/* Any bytes as the small texts of HTTP: ranges, cookies, parameters, addresses, who is behind a proxy. Nothing leaves
- * its memory, a range lies inside of what it is a part of, and what was found lies inside of the text. */
+/* Fuzzes the parsers for HTTP header values and URLs: ranges, cookies, parameters, IP addresses and forwarded client
+ * addresses. A parsed range must be within the resource's size, and every returned slice must be within the input. */
 #include "net/parts/parts.h"
 
 #include <stdlib.h>
@@ -20,6 +20,7 @@ static void check_range(struct kl_slice text) {
     }
 }
 
+/* Parses the input as an IP address, a CIDR block and a list of forwarded addresses. */
 static void check_address(struct kl_slice text) {
     char shown[KL_IP_TEXT_MAX];
     struct kl_ip ip, again;
@@ -39,7 +40,8 @@ static void check_address(struct kl_slice text) {
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_buf decoded = {0};
-    char *copy = malloc(size + !size); /* in its exact size */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    char *copy = malloc(size + !size);
     memcpy(copy, data, size);
     struct kl_slice text = kl_slice(copy, size);
     check_range(text);

@@ -1,6 +1,5 @@
-/* Any bytes as the body of a SQL request: no crash, no read past the end, and what is accepted
- * is valid UTF-8 that lies within the body. Whatever this parser accepts, the general JSON check
- * accepts too. */
+/* Fuzzes the parser for the JSON body of a SQL request. Parsed strings must be valid UTF-8, and parameters must point
+ * into the body. Any body that this parser accepts must also pass the general JSON validator. */
 #include "base/text.h"
 #include "messages/messages.h"
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-/* Any bytes as an entry of the log: nothing crashes, and what is accepted becomes operations of a batch. */
+/* Fuzzes the decoder of replicated log entries. Each accepted operation must be added to a batch. */
 #include "log/log.h"
 
 #include <stdio.h>
@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         size_t ops = kl_batch_count(batch), n = 0, ranges = 0;
         while ((rc = kl_entry_op(&e, &op, &err)) == KL_OK && (rc = kl_entry_apply(&e, &op, batch, &err)) == KL_OK) {
             n++;
-            ranges += op.kind == KL_OP_RANGE; /* a batch omits empty ones */
+            ranges += op.kind == KL_OP_RANGE; /* a batch omits empty ranges */
         }
         KL_ASSERT(kl_batch_count(batch) <= ops + n && kl_batch_count(batch) >= ops + n - ranges);
         rc = rc == KL_E_END ? KL_OK : rc;

@@ -1,12 +1,14 @@
-/* Any bytes as a message to /mcp: three lines for the headers of version, method and name, then the body. An answer
- * is JSON within its limit, and a call that would start has only what its scopes allow. */
+/* Fuzzes requests to /mcp. A response must be valid JSON within the size limit, and a tool call may start only if the
+ * agent's scopes allow it.
+ *
+ * Input: one line each for the version, method and name headers, followed by the body. */
 #include "mcp/internal.h"
 
 #include <stdlib.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* An empty line is an absent header. */
+/* Consumes one line from *rest and returns it as a header value. An empty line means that the header is absent. */
 static struct kl_slice take_line(struct kl_slice *rest) {
     const char *end = rest->len > 0 ? memchr(rest->ptr, '\n', rest->len) : NULL;
     struct kl_slice line = end != NULL ? kl_slice(rest->ptr, (size_t)(end - rest->ptr)) : KL_SLICE_NONE;
@@ -14,7 +16,8 @@ static struct kl_slice take_line(struct kl_slice *rest) {
     return line.len > 0 ? line : KL_SLICE_NONE;
 }
 
-/* Whatever a row holds, it fits, stays JSON, and leaves the block of data closed once. */
+/* Fills a tool result with rows that contain `text`. Checks that the result is valid JSON within the size limit, and
+ * that row data cannot close the <data> block early. */
 static void check_as_row(struct kl_slice text) {
     const struct kl_sink_col cols[] = {{.name = text}, {.name = KL_S("bytes")}};
     const struct kl_val row[] = {kl_val_text(text), kl_val_str(KL_T_BYTES, text)};

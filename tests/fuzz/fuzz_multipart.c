@@ -1,7 +1,7 @@
-/* Any bytes as a multipart body with the boundary XX, plain or in chunks: nothing crashes, and what comes out does not
- * depend on the pieces in which it comes.
+/* Fuzzes the multipart parser with the boundary "XX", with and without chunked transfer encoding. The output must not
+ * depend on how the input is split into pieces.
  *
- * Input: u8 size of the pieces, 0: one | u8 odd: in chunks | body. */
+ * Input: u8 piece size (0 means a single piece) | u8 chunked encoding if odd | body. */
 #include "net/parts/parts.h"
 
 #include <stdlib.h>
@@ -24,7 +24,8 @@ static enum kl_rc on_end(void *ctx, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A piece of the exact size on the heap, since it is decoded in place. */
+/* Feeds one piece to the parser and returns false on error. Works on a heap copy, because chunked encoding is decoded
+ * in place. */
 static bool feed(struct kl_multipart *m, struct kl_chunked *chunks, struct kl_slice piece, struct kl_err *err) {
     char *copy = malloc(piece.len + 1);
     size_t taken = piece.len, len = piece.len;
@@ -60,7 +61,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     const struct kl_slice body = kl_slice(data + 2, size - 2);
     bool ok = take(body, SIZE_MAX, data[1] & 1, &whole);
     bool again = take(body, data[0] > 0 ? data[0] : SIZE_MAX, data[1] & 1, &pieces);
-    /* A chunk that is broken after the last boundary is met only by who reads so far. */
+    /* With chunked encoding, the results may differ: whether an invalid chunk after the final boundary is detected
+     * depends on how far the input is read. */
     KL_ASSERT((data[1] & 1) || ok == again);
     KL_ASSERT(!ok || !again || kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&pieces)));
     kl_buf_deinit(&whole);

@@ -1,5 +1,6 @@
-/* Any bytes as what an OAuth client sends: a redirect_uri, a registration, a client_id, a code, a verifier. Nothing
- * unsigned opens, a registration comes back from its id, and no address that passes can break out of a header. */
+/* Fuzzes the values that an OAuth client sends: redirect_uri, registration, client_id, authorization code and verifier.
+ * Unsigned IDs and codes must be rejected, a registration must be recoverable from its client ID, and an accepted URI
+ * must not allow header injection. */
 #include "net/parts/oauth.h"
 
 #include <stdlib.h>
@@ -29,7 +30,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_oauth_code code;
     struct kl_redirect to;
     struct kl_arena arena;
-    char *copy = malloc(size + !size); /* in its exact size */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    char *copy = malloc(size + !size);
     memcpy(copy, data, size);
     struct kl_slice text = kl_slice(copy, size);
     kl_arena_init(&arena, 0);

@@ -1,5 +1,5 @@
-/* Listings and errors of object stores: whatever comes, each element is found once, and its text is no longer than what
- * it was written as. */
+/* Fuzzes the XML scanner for object store listings and errors. The scanner must always advance, and an element's
+ * decoded text must be shorter than the input that it consumed. */
 #include "blob/internal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

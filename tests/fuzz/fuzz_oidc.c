@@ -1,5 +1,5 @@
-/* What an identity provider or the holder of a token sends: the same bytes as keys, as a discovery document and as a
- * token. No address that is taken goes without TLS, and no key accepts a made-up signature. */
+/* Fuzzes the OIDC parsers: the input is parsed as a key set, as a discovery document and as a token. Every accepted URL
+ * must use TLS, and no key may accept a forged signature. */
 #include "oidc/internal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,7 +1,7 @@
-/* Any bytes as an unpacked page of a Parquet column of any type: nothing is read or written outside,
- * and every value of an accepted page can be looked at.
+/* Fuzzes the Parquet column decoder with an uncompressed page of any column type. Decoding must be memory-safe, and
+ * every value of an accepted page must be printable.
  *
- *   u8 type | u8 rows - 1 | the page */
+ * Input: u8 type | u8 number of rows minus 1 | page. */
 #include "cold/internal.h"
 
 #include <stdlib.h>
@@ -13,7 +13,7 @@ static const struct kl_type types[] = {{.id = KL_T_BOOLEAN}, {.id = KL_T_INT}, {
 static const uint8_t encodings[] = {0, 5, 5, 9, 9, 6, 0, 0, 9};
 
 static void put_number(struct kl_buf *b, uint64_t n) {
-    kl_buf_u8(b, 0x15); /* the next field, an I32 */
+    kl_buf_u8(b, 0x15); /* Thrift field header: the next field ID, with type I32 */
     kl_buf_varint(b, n << 1);
 }
 
@@ -24,7 +24,7 @@ static void put_page(struct kl_buf *b, struct kl_slice page, size_t n_levels, un
     put_number(b, 0);
     put_number(b, page.len);
     put_number(b, len);
-    kl_buf_u8(b, 0x2c); /* the field after the next one, a struct */
+    kl_buf_u8(b, 0x2c); /* Thrift field header: the field ID increases by 2, with type struct */
     put_number(b, n_levels);
     put_number(b, encoding);
     kl_buf_u8(b, 0);

@@ -1,5 +1,5 @@
-/* Any bytes as the footer of a Parquet file: nothing crashes, and the row groups that are found lie
- * in the file and the footer one after the other. */
+/* Fuzzes the Parquet footer decoder. The row groups of an accepted footer must be consecutive, must cover the file's
+ * data exactly, and must have their metadata within the footer. */
 #include "cold/internal.h"
 
 #define DATA_END 100000

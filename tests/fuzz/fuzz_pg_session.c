@@ -1,8 +1,11 @@
-/* Any bytes as a client of PostgreSQL's protocol, against an owner that lets everybody in and a stand-in for the engine
- * whose requests go through the codec of a cluster's relay. No crash and no leak; what the server says is whole
- * messages; no transaction or lock is left; and it says the same however the bytes are cut and whenever work ends.
+/* Fuzzes a PostgreSQL protocol session with arbitrary client bytes. The session's owner is a stub that accepts every
+ * login, and requests reach a stub engine through the codec that forwards them between cluster nodes.
  *
- * The first byte chooses where the rest begins: bit 0, after a login; bit 1, SCRAM in place of a password. */
+ * The server must send only complete messages, and must leave no transaction or lock behind. Its output must not depend
+ * on how the input is split or on when requests complete.
+ *
+ * The first byte selects the mode: bit 0 starts the session already logged in, and bit 1 uses SCRAM instead of a
+ * password. */
 #include "pg/pg.h"
 
 #include <stdio.h>
@@ -18,14 +21,14 @@ struct owner {
     struct kl_advisory *table;
     uint64_t claims;
     bool holds_locks;
-    struct kl_buf queues[KL_PG_FEEDS]; /* messages, each with its length in front */
+    struct kl_buf queues[KL_PG_FEEDS]; /* pending subscription messages of each feed, each prefixed with its length */
     size_t queues_at[KL_PG_FEEDS];
 };
 
 static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, sql.len, part, strlen(part)) != NULL; }
 
-/* A text with SELECT has three rows, or with CAST one. One with "fail" fails, and one with INSERT needs a
- * transaction. */
+/* Executes a request in the stub engine. A statement that contains SELECT returns three rows, or one if it also
+ * contains CAST. A statement that contains "fail" fails, and an INSERT in a transaction block opens a transaction. */
 static void run_engine(struct owner *o, struct kl_pg_request *r) {
     static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
     static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
@@ -105,7 +108,8 @@ static void queue(struct owner *o, enum kl_pg_feed feed, struct kl_slice id, con
     kl_buf_deinit(&json);
 }
 
-/* A change comes before the acknowledgement, so that its place among the answers is certain. A SUBSCRIBE ends. */
+/* Queues a change followed by an acknowledgment or an error. The change comes first so that its position among the
+ * responses is deterministic. A row subscription always gets an error, so that the SUBSCRIBE statement terminates. */
 static void subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
     queue(ctx, feed, u->id, "\"change_type\":\"update\",\"rows\":[{\"_seq\":\"2\"}],\"old_values\":[{}]");
     queue(ctx, feed, u->id,
@@ -151,6 +155,8 @@ static void settle(struct owner *o) {
     }
 }
 
+/* Runs one session, feeding it `in` in pieces of `step` bytes, and returns everything that the server sent. The caller
+ * frees the buffer. */
 static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
     static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
         wake, lock, subscribe, unsubscribe, next_message};
@@ -190,7 +196,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     struct kl_slice in = kl_slice(data + 1, size - 1);
     struct kl_buf whole = converse(data[0], in, in.len), cut = converse(data[0], in, 1);
-    if (data[0] & 1) { /* before the login there are nonces, and the one byte that answers a request for TLS */
+    if (data[0] & 1) {
+        /* Compare only sessions that start logged in. The login exchange contains random nonces and the unframed
+         * one-byte response to a TLS request. */
         check_messages(kl_buf_view(&whole));
         KL_ASSERT(kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&cut)));
     }

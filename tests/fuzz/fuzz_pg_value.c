@@ -1,7 +1,8 @@
-/* Any bytes as a parameter of any of PostgreSQL's types, in text and binary, and as an array in a result: nothing
- * crashes, and a value that was read is read back from both of its forms.
+/* Fuzzes the codec for PostgreSQL values. The input is read as a text or binary parameter of any type, and is also
+ * written as a result value, which exercises array parsing. An accepted value must survive a round trip in both
+ * formats.
  *
- * Input: u8 type, with KL_PG_ARRAY | u8 odd: binary | bytes. */
+ * Input: u8 type, optionally with KL_PG_ARRAY | u8 binary format if odd | bytes. */
 #include "pg/value.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -9,7 +10,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void check_comes_back(struct kl_type t, bool binary, const struct kl_val *v, struct kl_arena *arena) {
     struct kl_buf out = {0};
     struct kl_val back;
-    kl_buf_reserve(&out, 1); /* no bytes are not NULL */
+    kl_buf_reserve(&out, 1); /* ensures a non-NULL pointer, so that an empty value is not mistaken for NULL */
     KL_ASSERT(kl_pg_write_value(t, binary, v, &out, NULL) == KL_OK);
     KL_ASSERT(kl_pg_read_value(t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
     KL_ASSERT(kl_val_cmp(v, &back) == 0);
@@ -28,7 +29,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_val v;
     if (kl_pg_read_value(t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK && !(v.flags & KL_VAL_UNKNOWN)) {
         check_comes_back(t, true, &v, &arena);
-        if (t.id != KL_T_INTERVAL) { /* as in PostgreSQL, the text of the least one is out of range */
+        if (t.id != KL_T_INTERVAL) {
+            /* as in PostgreSQL, the text form of the smallest interval cannot be parsed back */
             check_comes_back(t, false, &v, &arena);
         }
     }

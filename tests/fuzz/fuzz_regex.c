@@ -1,16 +1,16 @@
-/* Regular expressions over arbitrary patterns and texts: compiling and searching end within their steps, what is found
- * lies inside the text, and asking for captures does not change whether there is a match.
+/* Fuzzes regular expressions with arbitrary patterns and strings. Compiling and searching must finish within their step
+ * budgets, matches must be within the string, and requesting captures must not change whether there is a match.
  *
  * Input: u8 flags (enum kl_regex_flag_bit) | u8 length, pattern | text. */
 #include "sql/regex/regex_internal.h"
 #include <stdlib.h>
 
-#define BUDGET 300000          /* of a search */
-#define COMPILE_BUDGET 8000000 /* more than any pattern takes */
+#define BUDGET 300000          /* maximum number of steps for one search */
+#define COMPILE_BUDGET 8000000 /* more steps than compiling any pattern requires */
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* On the heap in its exact size, so that a read past its end is found. */
+/* Returns a heap copy of exactly the same size, so that a sanitizer detects reads past the end. */
 static struct kl_slice copy(struct kl_slice s) {
     char *mem = kl_xmalloc(s.len + !s.len);
     if (s.len) {
@@ -19,7 +19,7 @@ static struct kl_slice copy(struct kl_slice s) {
     return kl_slice(mem, s.len);
 }
 
-static bool is_value(struct kl_slice s) { /* nothing else becomes a text */
+static bool is_value(struct kl_slice s) { /* Returns true if `s` is valid as a TEXT value: UTF-8 without NUL bytes. */
     return kl_utf8_valid(s) && !(s.len && memchr(s.ptr, 0, s.len));
 }
 
@@ -37,7 +37,8 @@ static void check_spans(struct kl_slice text, size_t from, const struct kl_regex
     }
 }
 
-/* Without look-around and references, a search passes each instruction once a character. */
+/* Returns an upper bound on the steps of a search. Without lookaround and backreferences, a search executes each
+ * instruction at most once per character. */
 static int64_t most_steps(const struct kl_regex *re, struct kl_slice text) {
     int64_t cost = 100;
     for (size_t i = 0; i < re->n_instrs; i++) {
@@ -49,6 +50,7 @@ static int64_t most_steps(const struct kl_regex *re, struct kl_slice text) {
     return re->nodes[re->root].refers ? BUDGET : KL_MIN(BUDGET, cost * (int64_t)(text.len + 2));
 }
 
+/* Finds up to three successive matches, and checks that searches with and without captures agree. */
 static void search(struct kl_regex *re, struct kl_slice text) {
     struct kl_regex_span m[KL_REGEX_MAX_CAPTURES + 1], again;
     struct kl_err err = {0};

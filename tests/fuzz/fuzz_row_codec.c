@@ -1,9 +1,8 @@
-/* Arbitrary bytes as a row under an arbitrary layout: whatever opens can be read to the last byte,
- * encodes back to a row with the same values, and becomes a tombstone with the same values. The
- * same bytes also go to the key parser.
+/* Fuzzes the row codec with an arbitrary layout and arbitrary row bytes. Every column of an accepted row must be
+ * readable, and the values must be preserved when the row is encoded again or converted to a tombstone. The input is
+ * also passed to the key parser.
  *
- * Input: u8 number of columns (mod 24) | u8 per column: type and dimension | i64 little-endian _seq
- * | row bytes. */
+ * Input: u8 number of columns (mod 24) | u8 per column: type and dimension | i64 little-endian _seq | row bytes. */
 #include "store/store.h"
 #include <stdlib.h>
 
@@ -29,7 +28,7 @@ static bool borrows(const struct kl_val *v) {
     }
 }
 
-/* Copies what a value borrows, so that a sanitizer sees a value that leaves the row. */
+/* Copies the bytes that a value points to, so that a sanitizer detects a value that extends outside the row. */
 static void touch(const struct kl_val *v) {
     if (borrows(v)) {
         char *copy = malloc(v->len + 1);
@@ -59,6 +58,8 @@ static void check_same(const struct kl_layout *l, struct kl_slice row, int64_t s
     }
 }
 
+/* Reads every column of the row, and checks that encoding it again and converting it to a tombstone preserve the
+ * values. */
 static void check_row(const struct kl_layout *l, struct kl_slice row, int64_t seq) {
     struct kl_row_view view;
     struct kl_val vals[MAX_COLS];
@@ -106,7 +107,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (r.failed) {
         return 0;
     }
-    /* The layout of the version that the row names, as a reader would choose it. */
+    /* Use the schema version from the row's header for the layout, as a real reader would. */
     struct kl_slice row = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     struct kl_row_head head;
     if (kl_row_head(row, seq, &head) != KL_OK) {

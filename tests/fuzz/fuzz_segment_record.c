@@ -1,5 +1,5 @@
-/* Any bytes as the record of a segment: nothing crashes, and what is accepted is the same after
- * another round through encoder and decoder.
+/* Fuzzes the decoder of segment records. An accepted record must be unchanged by another round of encoding and
+ * decoding.
  *
  * Input: i64 little-endian last _seq | record. */
 #include "cold/cold.h"
@@ -16,7 +16,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_slice record = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (!r.failed && kl_segment_decode(record, last_seq, &arena, &s) == KL_OK) {
         kl_segment_encode(&s, &first);
-        KL_ASSERT(first.len <= record.len); /* a number may have been written longer than need be */
+        KL_ASSERT(first.len <= record.len); /* the input may encode a number with more bytes than necessary */
         KL_ASSERT(kl_segment_decode(kl_buf_view(&first), last_seq, &arena, &again) == KL_OK);
         kl_segment_encode(&again, &second);
         KL_ASSERT(kl_slice_eq(kl_buf_view(&first), kl_buf_view(&second)));

@@ -1,5 +1,5 @@
-/* Splitting, tokens, shapes and the depth guard over any bytes: nothing crashes, nothing reads past
- * the input, and what the shape promises holds. */
+/* Fuzzes statement splitting, the lexer, fingerprinting and the nesting depth check. None of them may read past the
+ * input, and each fingerprint must have the number of values that it declares. */
 #include "sql/stmt.h"
 #include "sql/plan/shape.h"
 #include <stdlib.h>
@@ -17,7 +17,7 @@ static void scan_all(struct kl_slice text) {
     }
 }
 
-/* A statement ends with its last token, and has no semicolon but inside EXECUTE AS USER. */
+/* Checks that a split statement ends with its last token, and contains no semicolon except inside EXECUTE AS USER. */
 static void whole(struct kl_slice stmt) {
     struct kl_lexer s;
     struct kl_tok t;
@@ -32,6 +32,7 @@ static void whole(struct kl_slice stmt) {
     KL_ASSERT(last == stmt.ptr + stmt.len);
 }
 
+/* Computes the statement's fingerprint and the SQL text for the parser, and checks their sizes. */
 static void shape_all(struct kl_slice text, struct kl_arena *arena) {
     struct kl_val params[3] = {kl_val_i64(1), kl_val_text(KL_S("x")), kl_val_null(KL_T_NULL)};
     struct kl_shape_input in = {.stmt = text, .prefix = KL_S("p"), .params = params, .n_params = 3, .arena = arena};

@@ -1,5 +1,6 @@
-/* Any text as a statement, bound against a real catalog: by shape, from the cache, as written, as a
- * subscription; rows of INSERTs are made. The same text gets the same answer twice. */
+/* Fuzzes the binder against a real catalog. The input is bound as a statement and as a subscription, each three times:
+ * with an empty plan cache, with a warm cache and without a cache. All three passes must return the same result code.
+ * The rows of an INSERT are also evaluated. */
 #include "sql/stmt.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,6 +21,7 @@ static void finish(void) {
     KL_ASSERT(system(command) == 0);
 }
 
+/* Binds a DDL statement and commits its change to the catalog. */
 static void define(const char *sql, const struct kl_session *session) {
     struct kl_cat *cat = kl_catalog_acquire(catalog);
     struct kl_sql_ctx ctx = {.cat = cat, .session = session};
@@ -44,6 +46,7 @@ static void define(const char *sql, const struct kl_session *session) {
     kl_cat_release(cat);
 }
 
+/* Creates a temporary store and a catalog with the test tables. The store is removed when the process exits. */
 static void start(const struct kl_session *session) {
     struct kl_err err;
     KL_ASSERT(mkdtemp(path));
@@ -77,7 +80,7 @@ static void make_rows(const struct kl_bound *b, const struct kl_session *session
     }
 }
 
-/* The predicate range of a subscription. */
+/* Evaluates the predicate range of a bound subscription. */
 static void work_out(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
     struct kl_range_values range;
     struct kl_err err;
@@ -131,7 +134,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
             kl_bound_release(&b);
         }
     }
-    session.role = session.actor_role = KL_ROLE_USER; /* for whom the policies are bound too */
+    session.role = session.actor_role = KL_ROLE_USER; /* an ordinary user's statements also bind the row policies */
     if (kl_sql_bind(&ctx, kl_slice(data, size), params, 2, &arena, &b, &err) == KL_OK) {
         kl_bound_release(&b);
     }

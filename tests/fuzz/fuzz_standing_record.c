@@ -1,13 +1,14 @@
-/* Any bytes as the definition of a standing query, and as an entry with the sums of a group: nothing crashes, and an
- * entry is written as it was read.
+/* Fuzzes the decoders of standing query records. The input is decoded as a definition, and as an entry with the sums of
+ * a group. An accepted entry must be unchanged by a round trip.
  *
- * Input: a key with its length before it, then a record. */
+ * Input: length-prefixed key | record. */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Checks that an entry and its sums are stable under encoding and decoding. */
 static void check_entry(const struct kl__standing_entry *x) {
     struct kl_buf once = {0}, twice = {0};
     struct kl__standing_entry again;
@@ -29,7 +30,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl__standing_definition d;
     struct kl__standing_entry entry;
     struct kl_reader r;
-    char *copy = malloc(size + !size); /* in its exact size */
+    /* allocated with the exact size, so that a sanitizer detects reads past the end */
+    char *copy = malloc(size + !size);
     memcpy(copy, data, size);
     kl_reader_init(&r, kl_slice(copy, size));
     struct kl_slice key = kl_read_lstr(&r), record = kl_slice(r.ptr, r.failed ? 0 : (size_t)(r.end - r.ptr));

@@ -1,5 +1,6 @@
-/* Text search over arbitrary texts and queries: what a query prints is read back as the same query, a text and its
- * vector give the same answer where no accents are, a passage lies inside the text.
+/* Fuzzes text search with arbitrary documents and queries. A printed query must parse back to the same query, a
+ * document without accents must match exactly when its vector does, and a highlighted passage must be valid UTF-8 of
+ * bounded size.
  *
  * Input: u8 syntax | u8 language | u8 length, query | text. */
 #include "text/text.h"
@@ -8,7 +9,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* On the heap in its exact size, so that a read past its end is found. */
+/* Returns a heap copy of exactly the same size, so that a sanitizer detects reads past the end. */
 static struct kl_slice copy(struct kl_slice s) {
     char *mem = kl_xmalloc(s.len + !s.len);
     if (s.len) {
@@ -17,7 +18,7 @@ static struct kl_slice copy(struct kl_slice s) {
     return kl_slice(mem, s.len);
 }
 
-static bool is_value(struct kl_slice s) { /* nothing else becomes a text */
+static bool is_value(struct kl_slice s) { /* Returns true if `s` is valid as a TEXT value: UTF-8 without NUL bytes. */
     return kl_utf8_valid(s) && !(s.len && memchr(s.ptr, 0, s.len));
 }
 
@@ -40,6 +41,7 @@ static bool has_accents(struct kl_slice text) {
     return w.accents;
 }
 
+/* Matches, ranks and highlights the text. If `same` is set, the text and its vector must give the same match result. */
 static void search(struct kl_text_query *q, int language, struct kl_slice text, bool same) {
     static const struct kl_text_marks marks = {KL_S("<"), KL_S(">"), 5, false};
     struct kl_buf vector = {0}, passage = {0};

@@ -1,4 +1,5 @@
-/* Any bytes as a configuration file: no crash, no leak, and what it hands out obeys server/toml.h. */
+/* Fuzzes the configuration file parser. The values and errors that it reports must satisfy the guarantees in
+ * server/toml.h. */
 #include "server/toml.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

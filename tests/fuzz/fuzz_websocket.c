@@ -1,6 +1,5 @@
-/* Any bytes as a WebSocket stream: no crash, messages within the limit, and the same events
- * whether the bytes come at once or one by one, to one parser or, between two messages, to a new one
- * as a connection does it. */
+/* Fuzzes the WebSocket frame parser. Messages must stay within the size limit. The events must be the same regardless
+ * of how the input is split, and of whether the parser is recreated between messages, as a connection does. */
 #include "websocket/websocket.h"
 #include <stdlib.h>
 #include <xxhash.h>
@@ -27,6 +26,8 @@ static uint64_t note(uint64_t h, const struct kl_ws_parser *p, enum kl_ws_event 
     return mix(h, XXH3_64bits(s.ptr, s.len));
 }
 
+/* Feeds `in` to a parser in pieces of `step` bytes and returns a hash of all events. If `renew` is set, recreates the
+ * parser whenever it is between messages. */
 static uint64_t run(struct kl_slice in, size_t step, bool renew) {
     struct kl_ws_parser p;
     uint64_t h = 0;

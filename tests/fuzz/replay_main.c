@@ -1,9 +1,9 @@
-/* Runs a fuzz target over files and folders of inputs, so that every build replays every corpus
- * without libFuzzer.
+/* Runs a fuzz target on saved inputs, so that every build can replay the corpora without libFuzzer.
  *
- * Usage: replay FILE_OR_FOLDER... Each regular file is one input; folders are read one level deep,
- * in name order. Exits with 1 when a path cannot be read or there was no input at all: an empty
- * corpus is a mistake, not a pass. */
+ * Usage: replay FILE_OR_DIRECTORY...
+ *
+ * Each regular file is one input. Directories are read in name order, without recursion. The exit status is 1 if a path
+ * cannot be read, or if there are no inputs, because an empty corpus indicates a mistake. */
 #include <dirent.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -15,6 +15,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static size_t inputs;
 
+/* Runs the fuzz target on one file. Returns 1 if the file cannot be read, otherwise 0. */
 static int replay_file(const char *path) {
     FILE *f = fopen(path, "rb");
     if (f == NULL) {
@@ -24,7 +25,7 @@ static int replay_file(const char *path) {
     fseek(f, 0, SEEK_END);
     long size = ftell(f);
     rewind(f);
-    /* The exact size on the heap, so that a sanitizer sees a read past the end. */
+    /* Allocate the exact size, so that a sanitizer detects reads past the end. */
     uint8_t *data = malloc(size > 0 ? (size_t)size : 1);
     if (size < 0 || data == NULL || fread(data, 1, (size_t)size, f) != (size_t)size) {
         fprintf(stderr, "%s: cannot be read\n", path);
@@ -39,6 +40,7 @@ static int replay_file(const char *path) {
     return 0;
 }
 
+/* Replays every regular file in the directory, and returns the number of read errors. */
 static int replay_folder(const char *path) {
     struct dirent **entries;
     int failures = 0;

@@ -1,4 +1,5 @@
-// An hour of live data, three changes a second, played at once: what the page holds does not grow with it.
+// Checks that the console's memory use does not grow with live data. Replays an hour of changes, at three per second,
+// as fast as possible.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
@@ -6,16 +7,16 @@ import { enter, startServer } from '../../ui/test/lib/ui.js';
 
 const CHANGES = 10_800;
 const ROWS = 500;
-/** Rows that one statement changes. */
+/** The number of rows that each statement changes. */
 const STEP = 60;
 
 const server = await startServer();
 
-/** Bytes that are left when all garbage has been collected. */
+/** Returns the page's heap size in bytes after a full garbage collection. */
 async function heapOf(page: Page): Promise<number> {
   const debug = await page.context().newCDPSession(page);
   await debug.send('HeapProfiler.enable');
-  for (let i = 0; i < 3; i++) { // what waits for a finalizer goes one round later
+  for (let i = 0; i < 3; i++) { // Objects with finalizers need an additional collection.
     await debug.send('HeapProfiler.collectGarbage');
   }
   const { usedSize } = await debug.send('Runtime.getHeapUsage') as { usedSize: number };
@@ -23,7 +24,7 @@ async function heapOf(page: Page): Promise<number> {
   return usedSize;
 }
 
-/** Rows come, change and go; there are always as many. */
+/** Inserts, updates and deletes rows while keeping their number constant, and waits until the page has caught up. */
 async function play(page: Page, from: number, to: number): Promise<void> {
   const root = server.root();
   for (let n = from; n < to; n += 3 * STEP) {
@@ -34,7 +35,8 @@ async function play(page: Page, from: number, to: number): Promise<void> {
       UPDATE m.feed SET n = n + 1 WHERE id >= ${next - STEP} AND id < ${next};
       DELETE FROM m.feed WHERE id < ${first + STEP}`);
   }
-  await root.ok("INSERT INTO m.feed VALUES ($1, 'the last one', 0)", [-to]); // at the top, where everybody sees it
+  // This marker row sorts first, so it is always visible.
+  await root.ok("INSERT INTO m.feed VALUES ($1, 'the last one', 0)", [-to]);
   await page.getByRole('gridcell', { name: String(-to), exact: true }).waitFor({ timeout: 60_000 });
 }
 
@@ -53,7 +55,7 @@ async function makeFeed(): Promise<void> {
     INSERT INTO m.feed SELECT i, 'message ' || i, i % 7 FROM generate_series(0, ${ROWS - 1}) AS g(i)`);
 }
 
-test('the rows of a table', async () => {
+test("the data page's memory use does not grow while a table changes", async () => {
   await makeFeed();
   const { page, check } = await enter(server, 'data/m.feed');
   await page.getByText(`${ROWS} rows`).waitFor();
@@ -65,7 +67,7 @@ test('the rows of a table', async () => {
   await assertFlat(page, check);
 });
 
-test('a live query, and the events that it has told', async () => {
+test("the SQL editor's memory use does not grow while a live query receives events", async () => {
   await makeFeed();
   const { page, check } = await enter(server, 'sql');
   await page.getByRole('textbox', { name: 'SQL' }).click();

@@ -1,6 +1,6 @@
-// A table of 1,000 columns and 10,000 rows: only what is in sight exists.
+// Checks that the data grid renders only the visible cells of a table with 1,000 columns and 10,000 rows.
 //
-// Runs alone: it times the drawing.
+// Runs alone: it measures rendering time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
@@ -12,12 +12,12 @@ interface TraceEvent {
   name: string;
   pid: number;
   tid: number;
-  /** Microseconds that the thread had the processor. */
+  /** The thread's processor time, in microseconds. */
   tdur?: number;
   args: { name?: string };
 }
 
-/** Milliseconds of the processor that the longest task took while somebody scrolls down, then to the right. */
+/** Scrolls down and then to the right, and returns the processor time of the longest task, in milliseconds. */
 async function scroll(page: Page): Promise<number> {
   const browser = page.context().browser()!;
   await browser.startTracing(page, { categories: ['toplevel', '__metadata'] });
@@ -35,7 +35,7 @@ async function scroll(page: Page): Promise<number> {
   return Math.max(...tasks.map(({ tdur = 0 }) => tdur)) / 1000;
 }
 
-test('1,000 columns are scrolled through like three', async () => {
+test('a table with 1,000 columns scrolls about as smoothly as one with three', async () => {
   const server = await startServer();
   const names = Array.from({ length: 999 }, (_, i) => `c${i + 1}`);
   await server.root().all(`CREATE NAMESPACE w; CREATE TABLE w.three (id INT PRIMARY KEY, a INT, b INT);
@@ -58,7 +58,7 @@ test('1,000 columns are scrolled through like three', async () => {
   assert.equal(await cell(page, '7').getAttribute('aria-colindex'), '1000');
   assert.ok(await page.getByRole('gridcell').count() < 1500);
   await page.keyboard.type('-1');
-  await grid.evaluate((one) => (one.scrollLeft = 0)); // what is typed stays, out of sight
+  await grid.evaluate((one) => (one.scrollLeft = 0)); // The edit must survive when its cell scrolls out of view.
   await cell(page, '1').first().waitFor();
   await page.keyboard.type('2');
   await page.keyboard.press('Enter');

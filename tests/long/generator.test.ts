@@ -14,10 +14,10 @@ const RUN_MS = scaled(60_000);
 const CONNECTIONS = 3;
 const MAX_SQL_BYTES = 900_000;
 const STATEMENT_MS = 2000;
-const LATE_MS = 60_000; // a response that takes this long shows a stage that ignores the timeout
+const LATE_MS = 60_000; // A response that takes this long indicates a stage that ignores the timeout.
 
-// The second user has a thread of its own, so that generating statements and reading results does not delay it. It
-// posts the durations of its INSERTs when the time is over.
+// The second user runs on its own thread, so that generating statements and reading results does not delay it. It posts
+// the durations of its INSERTs at the end of the run.
 const neighbour = `
   const { parentPort, workerData: { url, token, end } } = require('node:worker_threads');
   (async () => {
@@ -37,7 +37,7 @@ const neighbour = `
     parentPort.postMessage(durations);
   })();`;
 
-test('no statement ends the server or delays another user', { timeout: RUN_MS + 5 * LATE_MS }, async (t) => {
+test('no statement crashes the server or delays another user', { timeout: RUN_MS + 5 * LATE_MS }, async (t) => {
   const random = seeded('generator');
   const { server, user } = await startTarget({
     'execution.statement_timeout_ms': STATEMENT_MS,

@@ -23,7 +23,7 @@ after(async () => {
   await all.close();
 });
 
-// Every statement again and again until the time is over. It may fail, but must say why.
+// Runs the statements in a loop until `late` returns true. A statement may fail, but its error must have a message.
 async function repeat(late: () => boolean, statements: string[]): Promise<void> {
   for (let i = 0; !late(); i++) {
     const reply = await all.bad.sql(statements[i % statements.length]);
@@ -31,7 +31,7 @@ async function repeat(late: () => boolean, statements: string[]): Promise<void> 
   }
 }
 
-test('short rows written with costly expressions', async () => {
+test('writes with expensive expressions do not delay another user', async () => {
   await all.beside(
     'costly expressions',
     (late) => repeat(late,
@@ -45,7 +45,7 @@ test('short rows written with costly expressions', async () => {
   );
 });
 
-test('a live query with a costly filter', async () => {
+test('a live query with an expensive filter does not delay another user', async () => {
   const socket = await Socket.open(all.bad);
   socket.subscribe('a', "SELECT id FROM n.texts WHERE regexp_replace(text, '(a+?)$', 'x') = 'x'");
   socket.subscribe('b', "SELECT id FROM n.texts WHERE text LIKE '%' || repeat('a_', 2500) || 'b%'");
@@ -58,7 +58,7 @@ test('a live query with a costly filter', async () => {
   await socket.close();
 });
 
-test('hundreds of live queries whose filters are each just cheap enough', async () => {
+test('hundreds of live queries with filters just below the cost limit do not delay another user', async () => {
   const root = all.server.root();
   await root.message(
     "CREATE TABLE n.news (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')");
@@ -79,7 +79,7 @@ test('hundreds of live queries whose filters are each just cheap enough', async 
   await socket.close();
 });
 
-test('transactions with a heavy join', async () => {
+test('transactions with an expensive join do not delay another user', async () => {
   await all.bad.ok("INSERT INTO n.docs (id, doc) SELECT i, '{}' FROM generate_series(1, 20000) AS g(i)");
   await all.beside(
     'heavy transactions',
@@ -88,8 +88,8 @@ test('transactions with a heavy join', async () => {
   );
 });
 
-test('rows by the ten thousand', async () => {
-  const root = all.server.root(); // who may have more time than 5 s
+test('writes of tens of thousands of rows delay another user only while they commit', async () => {
+  const root = all.server.root(); // The superuser may raise the statement timeout above 5 s.
   for (const [what, sql] of Object.entries({
     'INSERT of 100,000 rows': "INSERT INTO n.many SELECT i, 0, 'text' FROM generate_series(1, 100000) AS g(i)",
     'UPDATE of 30,000 rows': 'UPDATE n.many SET v = v + 1 WHERE id <= 30000',
@@ -101,13 +101,13 @@ test('rows by the ten thousand', async () => {
     await root.rows('SELECT COUNT(*), MIN(id), SUM(v) FROM n.many'), [[70000, 30001, 0]].map((r) => r.map(String)));
 });
 
-test('bodies of 9 MB, as they are and packed', async () => {
+test('plain and compressed request bodies of 9 MB do not delay another user', async () => {
   const body = Buffer.from(`{"sql":"SELECT 1${' '.repeat(9_000_000)}"}`);
   const packed = gzipSync(body);
   const headers = { authorization: `Bearer ${all.bad.token}`, 'content-type': 'application/json' };
   await all.beside('long bodies', async (late) => {
     await Promise.all(Array.from({ length: 12 }, async (_, i) => {
-      const gzip = i > 1; // this process has to send the others
+      const gzip = i > 1; // Compress most bodies, because sending them uncompressed would overload the test process.
       const init = {
         method: 'POST',
         headers: { ...headers, ...(gzip ? { 'content-encoding': 'gzip' } : {}) },
@@ -121,7 +121,7 @@ test('bodies of 9 MB, as they are and packed', async () => {
   });
 });
 
-test('rows of 9 MB, read and written by key', async () => {
+test('reading and writing rows of 9 MB by key does not delay another user', async () => {
   for (let id = 1; id <= 8; id++) {
     await all.bad.ok(`INSERT INTO n.texts VALUES (${id}, repeat('${id}', 9000000))`);
   }
@@ -138,7 +138,7 @@ test('rows of 9 MB, read and written by key', async () => {
   await all.bad.ok('DELETE FROM n.texts WHERE id <= 8');
 });
 
-test('more heavy SELECTs than there are threads', async () => {
+test('more expensive SELECTs than threads do not delay another user', async () => {
   const heavy = 'SELECT COUNT(*) FROM generate_series(1, 1000000) a(x), generate_series(1, 1000000) b(y) ' +
     'WHERE (x * y) % 1000003 = 7';
   await all.beside('heavy SELECTs', async (late) => {
@@ -149,15 +149,15 @@ test('more heavy SELECTs than there are threads', async () => {
       const start = performance.now();
       await root.ok('SELECT a.id % 7, COUNT(*) FROM n.short a JOIN n.short b USING (id) GROUP BY 1');
       joins.push(performance.now() - start);
-      await sleep(10); // people pause, too
+      await sleep(10); // think time between queries
     }
     const middle = joins.sort((a, b) => a - b)[joins.length >> 1];
     assert.ok(middle < 1000, `joins of somebody else take ${middle} ms`);
-    await Promise.all(asked); // all in time: waiting is a part of it
+    await Promise.all(asked); // All of them time out, because time in the queue counts toward the timeout.
   });
 });
 
-test('large answers that nobody reads', async () => {
+test('large responses that are never read do not delay another user', async () => {
   await all.beside('unread answers', async () => {
     const asked = await Promise.all(Array.from(
       { length: 24 }, () => askWithoutReading(all.bad, "SELECT repeat('x', 500000) FROM generate_series(1, 120)")));
@@ -166,8 +166,8 @@ test('large answers that nobody reads', async () => {
   });
 });
 
-// Rows that are being sent belong to a snapshot, and a snapshot keeps what was erased.
-test('a subscription to 12 MB that is read at 16 KB/s', async () => {
+// Rows that are being sent come from a snapshot, and an open snapshot would retain erased data.
+test('a subscription to 12 MB that is read at 16 KB/s does not block an erasure', async () => {
   const root = all.server.root();
   const victim = await all.server.createUser('victim');
   await victim.ok("INSERT INTO n.short VALUES (1, 'to be forgotten')");

@@ -1,5 +1,6 @@
-// Upgrades from the real program of an earlier version, which scripts/build-previous.sh builds: a data directory, a
-// backup, and a cluster one node at a time. The earlier program writes the data and defines the expected values.
+// Tests upgrades from a real earlier version, which scripts/build-previous.sh builds: opening its data directory,
+// restoring its backup, and a rolling upgrade of a cluster. The earlier version writes the data and defines the
+// expected values.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -89,7 +90,7 @@ async function runJob(root: Client, sql: string): Promise<void> {
 }
 
 for (const end of ['stop', 'kill'] as const) {
-  test(`a data directory opens with the same values after ${end}`, async () => {
+  test(`an earlier version's data directory opens with the same values after ${end}`, async () => {
     const server = await Server.start({ binary: previous, config });
     await fill(server);
     const root = server.root(), ann = await server.login('ann');
@@ -115,7 +116,7 @@ for (const end of ['stop', 'kill'] as const) {
   });
 }
 
-test('a backup is restored with the same values', async () => {
+test("an earlier version's backup is restored with the same values", async () => {
   const old = await Server.start({ binary: previous, config }), backup = join(makeStorageDir(), 'backup');
   await fill(old);
   const expected = await contents(old);
@@ -128,7 +129,7 @@ test('a backup is restored with the same values', async () => {
   await server.stop();
 });
 
-test('a cluster is upgraded one node at a time, and each node can lead and go back', async (t) => {
+test('a cluster is upgraded one node at a time, and a node can become leader or be downgraded meanwhile', async (t) => {
   const nodes = await startCluster({ binary: previous });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   await untilWhole(nodes);
@@ -146,7 +147,7 @@ test('a cluster is upgraded one node at a time, and each node can lead and go ba
     }
   })();
 
-  // An erasure with cascades and a sign-in use most kinds of records.
+  // Makes a node the leader, and runs a sign-in and a cascading erasure, which together use most kinds of records.
   async function exercise(leader: Server): Promise<void> {
     await makeLeader(leader);
     const name = `leaver${++erased}`, id = 100 + erased;
@@ -168,7 +169,8 @@ test('a cluster is upgraded one node at a time, and each node can lead and go ba
     nodes[i].binary = binary;
     await nodes[i].start();
     await untilWhole(nodes);
-    // The earlier program does not wait for a restarted node's copy of the STREAM rows before a transfer.
+    // The earlier version transfers leadership without waiting for a restarted node to receive the STREAM rows, so wait
+    // for them here.
     await eventually(async () => {
       const body = { sql: 'SELECT id FROM app.typing', max_staleness_ms: -1 };
       const local = await nodes[i].root().post('/v1/api/sql', body);

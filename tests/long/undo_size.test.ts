@@ -1,10 +1,10 @@
-// The largest commits of an agent can be undone, also when together they exceed the size limit of a transaction.
+// Checks that an agent's largest commits can be undone, even if together they exceed the size limit of a transaction.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Agent } from '../it/lib/mcp.js';
 import { Server } from '../it/lib/server.js';
 
-test('UNDO brings back the largest changes of an agent', async (t) => {
+test('UNDO reverts the largest changes that an agent can make', async (t) => {
   const server = await Server.start({ config: { 'execution.transaction_timeout_ms': 0 } });
   t.after(() => server.stop());
   await server.root().ok("CREATE TABLE docs (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");

@@ -11,18 +11,18 @@ export interface Counts {
 }
 
 export interface Job {
-  /** Such as `it/backup`. The arguments of scripts/test.sh select jobs by this name. */
+  /** The job's name, such as `it/backup`. The arguments of scripts/test.sh select jobs by this name. */
   name: string;
   command: string[];
   /** The TypeScript program that must be compiled first. */
   source?: string;
-  /** The job measures time, so no other job may run concurrently. */
+  /** True if the job measures time, so that no other job may run concurrently. */
   alone?: boolean;
   /** Extracts the number of tests from the job's output. */
   count(output: string): Counts;
 }
 
-// Most programs finish before V8's optimizing compiler has paid for itself, so it starts ten times later.
+// Most programs finish too soon to benefit from V8's optimizing compiler, so its thresholds are raised tenfold.
 const NODE = ['node', '--invocation-count-for-turbofan=30000', '--invocation-count-for-osr=5000'];
 
 const occurrences = (text: string, pattern: RegExp) => text.match(pattern)?.length ?? 0;
@@ -53,7 +53,7 @@ function filesIn(directory: string, pattern: RegExp): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((file) => pattern.test(file)).sort();
 }
 
-// CMake registers the unit tests, the fuzz corpora and the simulator.
+// Returns the jobs that CMake registers: the unit tests, the fuzz corpora and the simulator.
 function nativeJobs(build: string): Job[] {
   const listing = execFileSync('ctest', ['--test-dir', build, '--show-only=json-v1'], { encoding: 'utf8' });
   const { tests } = JSON.parse(listing) as { tests: { name: string; command?: string[] }[] };

@@ -70,7 +70,8 @@ function firstError(output: string): string {
   return lines.slice(0, SUMMARY_LINES).map((line) => `\n    ${line.slice(0, 200)}`).join('');
 }
 
-// Adds a job to the totals and prints its line. A job that ends badly or runs no test counts as at least one failure.
+// Adds a job to the totals and prints its line. A job that exits with an error or runs no test counts as at least one
+// failure.
 function report(job: Job, outcome: Outcome, jobCount: number): void {
   const counts = job.count(outcome.output);
   let problem = outcome.error;
@@ -113,7 +114,7 @@ if (options.list) {
 
 process.env.KALAMDB_BUILD = build;
 process.env.NODE_COMPILE_CACHE = join(build, 'tests/node-cache');
-delete process.env.FORCE_COLOR; // The counts are read from the output.
+delete process.env.FORCE_COLOR; // Color codes would break the parsing of test counts from the output.
 if (options.long) {
   process.env.KL_IT_SEED ??= 'random';
   process.env.KL_IT_SCALE ??= '10';

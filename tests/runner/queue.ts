@@ -10,7 +10,7 @@ const SAMPLE_MS = 250;
 const JOBS_PER_CORE = 3;
 
 export interface Outcome {
-  /** Why the process failed, if it did. */
+  /** The reason why the process failed, or undefined if it succeeded. */
   error?: string;
   output: string;
   seconds: number;
@@ -18,9 +18,9 @@ export interface Outcome {
 }
 
 export interface Settings {
-  /** Receives NAME.log for each job. */
+  /** The directory that receives NAME.log for each job. */
   logs: string;
-  /** Holds the temporary directory of each running job. */
+  /** The parent of the temporary directories of the running jobs. */
   scratch: string;
   timeoutSeconds: number;
 }

@@ -1,5 +1,5 @@
-/* Arms the fault points that KALAMDB_FAULT names (base/fault.h), before main() runs. Only the servers that the tests
- * use link this file. */
+/* Arms the fault points that are listed in KALAMDB_FAULT (see base/fault.h) before main() runs. Only the test servers
+ * link this file. */
 #include "base/fault.h"
 
 #include <stdlib.h>

@@ -1,14 +1,17 @@
-/* The program of the next version, for tests of upgrades: this one, with one more format (base/format.h) in which
- * entries, frames and the records of jobs have forms that this one refuses. Checkpoints carry the records.
+/* Simulates the next server version for the upgrade tests. It is the current server with one additional format (see
+ * base/format.h), in which log entries, frames and job records have encodings that the current server rejects. The job
+ * records also test checkpoints, which contain them.
  *
- * The linker sends each call of a function F from another file to __wrap_F; __real_F is the server's own. */
+ * The linker redirects each call to a wrapped function F from another file to __wrap_F. The original function is
+ * __real_F. */
 #include "base/format.h"
 #include "cluster/link.h"
 #include "engine/jobs/jobs_internal.h"
 #include "log/log.h"
 
-#define NEXT "\xffnext" /* stands before an entry or a record, where a reader expects its version */
-#define FLAGS_AT 5      /* in the head of a frame */
+/* prefix of an entry or record in the new format, at the position where a reader expects the version */
+#define NEXT "\xffnext"
+#define FLAGS_AT 5 /* offset of the flags byte in a frame header */
 #define FLAG_NEXT 0x80
 
 #define WRAPPED(function)                                                                                              \
@@ -55,7 +58,8 @@ void next_kl__frame_head(struct kl_buf *b, uint8_t type, size_t body_bytes) {
     }
 }
 
-/* The bytes are those of a connection's own buffer. */
+/* Clears the new format's flag before parsing the frame. Casting away const is safe, because the bytes are in the
+ * connection's own buffer. */
 enum kl_rc next_kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struct kl_err *err) {
     if (in->len >= KL__FRAME_HEAD) {
         ((char *)in->ptr)[FLAGS_AT] &= (char)~FLAG_NEXT;

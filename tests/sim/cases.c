@@ -1,4 +1,5 @@
-/* Constellations that chance brings too seldom, step by step. Each ends well, and does not without its rule. */
+/* Scripted scenarios that random runs produce too rarely. Each one must succeed with its Raft rule enabled, and must
+ * fail for at least one seed when a fault point disables that rule. */
 #include "sim.h"
 
 #include <stdio.h>
@@ -6,7 +7,7 @@
 #define MS INT64_C(1000)
 #define SEEDS 20
 
-/* Links between the members of `some` alone, one bit each. */
+/* Cuts all links except those between the nodes in the bit mask `some`. */
 static void connect_only(struct sim *s, unsigned some) {
     for (unsigned a = 0; a < s->n_nodes; a++) {
         for (unsigned b = 0; b < s->n_nodes; b++) {
@@ -15,8 +16,8 @@ static void connect_only(struct sim *s, unsigned some) {
     }
 }
 
-/* A leader that nobody hears takes what it is given, all of which is void afterwards. When the next one has committed
- * much itself and ends, the third has to find out where the two logs part. */
+/* An isolated leader accepts many entries that will be discarded. Its successor commits many entries and then fails
+ * permanently, so the third node has to find where the two remaining logs diverge. */
 static void flood_lonely_leader(struct sim *s) {
     unsigned lonely = sim_leader(s);
     s->link_us = 10 * MS;
@@ -33,10 +34,11 @@ static void flood_lonely_leader(struct sim *s) {
     s->nodes[sim_leader(s)].gone = true;
 }
 
-/* One member does not hear the leader, and asks for votes. The other, which has just heard it, is started again. */
+/* One follower stops receiving from the leader and requests votes. The other follower, which has just acknowledged the
+ * leader, restarts and must not vote while the leader's lease is valid. */
 static void forget_leader(struct sim *s) {
     unsigned leader = sim_leader(s), deaf = (leader + 1) % 3, other = (leader + 2) % 3;
-    s->idle = true; /* so that the deaf one lacks nothing */
+    s->idle = true; /* no new entries, so that the candidate's log stays up to date */
     sim_run(s, 200 * MS, NULL);
     s->cut[leader][deaf] = true;
     sim_run(s, 1200 * MS, NULL);
@@ -47,7 +49,7 @@ static void forget_leader(struct sim *s) {
     sim_run(s, 600 * MS, NULL);
 }
 
-/* The leader takes a vote away, and is gone for good before the third member knows. */
+/* The leader demotes a voter, and fails permanently before the third member learns of the change. */
 static void lose_vote(struct sim *s) {
     unsigned leader = sim_leader(s), loser = (leader + 1) % 3;
     s->idle = true;
@@ -59,14 +61,15 @@ static void lose_vote(struct sim *s) {
     s->idle = false;
 }
 
-/* Two leaders change one member each, and neither change is committed when the other begins. */
+/* Two successive leaders each change one member, and the first change is still uncommitted when the second one
+ * starts. */
 static void change_by_two(struct sim *s) {
     unsigned first = sim_leader(s), second, a = 0, all = 0xf & ~(1u << first);
     s->idle = true;
     sim_set_role(s, first, 4, KL__STANDBY);
     sim_run(s, 500 * MS, NULL);
     connect_only(s, 1u << first | 1u << 4);
-    sim_set_role(s, first, 4, KL__VOTER); /* only these two have it */
+    sim_set_role(s, first, 4, KL__VOTER); /* only the first leader and node 4 receive this change */
     sim_run(s, 50 * MS, NULL);
     connect_only(s, all);
     sim_run(s, 2500 * MS, NULL);
@@ -74,7 +77,8 @@ static void change_by_two(struct sim *s) {
     while (a == first || a == second) {
         a++;
     }
-    connect_only(s, all & ~(1u << a)); /* a majority of three without `a` */
+    /* two nodes remain connected, which is a quorum only if the first leader is demoted */
+    connect_only(s, all & ~(1u << a));
     for (unsigned i = 0; i < 3; i++) {
         sim_set_role(s, second, first, KL__STANDBY);
         sim_run(s, 50 * MS, NULL);
@@ -84,8 +88,8 @@ static void change_by_two(struct sim *s) {
     sim_run(s, 5000 * MS, NULL);
 }
 
-/* A member that was down refuses what it lacks, and gets it, before there is a majority for it. Its refusal comes once
- * more when it is cut off. */
+/* A restarted follower rejects entries that do not follow its log, and then catches up before they are committed.
+ * Duplicates of its rejection arrive after it has been disconnected. */
 static void refuse_late(struct sim *s) {
     unsigned leader = sim_leader(s), slow = (leader + 1) % 5;
     s->idle = true;
@@ -96,7 +100,7 @@ static void refuse_late(struct sim *s) {
         sim_submit(s, leader);
     }
     sim_run(s, 20 * MS, NULL);
-    s->doubled = 1000; /* copies come up to 3 s later */
+    s->doubled = 1000; /* duplicates arrive up to 3 s later */
     sim_start(s, slow);
     sim_run(s, 200 * MS, NULL);
     s->doubled = 0;
@@ -105,8 +109,8 @@ static void refuse_late(struct sim *s) {
     s->idle = false;
 }
 
-/* A member gets a committed entry and a change of members that is not committed, in one message. The others go on
- * without the change. */
+/* A follower receives a committed entry and an uncommitted membership change in the same message. The other nodes
+ * continue without the change, so the follower has to roll it back. */
 static void take_back_change(struct sim *s) {
     unsigned leader = sim_leader(s), late = (leader + 1) % 5, other = (leader + 2) % 5;
     s->idle = true;
@@ -125,7 +129,8 @@ static void take_back_change(struct sim *s) {
     sim_run(s, 3000 * MS, NULL);
 }
 
-/* The only voter loses entries that a copy has already, and makes others. */
+/* The only voter crashes and loses unsynced entries that a standby has already received. It then appends different
+ * entries at the same indexes. */
 static void lose_copied(struct sim *s) {
     sim_set_role(s, 0, 1, KL__STANDBY);
     sim_run(s, 500 * MS, NULL);
@@ -142,7 +147,7 @@ static void lose_copied(struct sim *s) {
     sim_run(s, 1000 * MS, NULL);
 }
 
-/* A member gets its vote, and is needed before it knows. */
+/* A standby is promoted to voter, and its vote is needed before it has received the promotion. */
 static void need_new_voter(struct sim *s) {
     sim_set_role(s, 0, 1, KL__STANDBY);
     sim_run(s, 500 * MS, NULL);
@@ -153,7 +158,8 @@ static void need_new_voter(struct sim *s) {
     sim_start(s, 0);
 }
 
-/* A leader hands over and hears nobody any more. The next one is elected before the lease has ended. */
+/* A leader starts a leadership transfer and then stops receiving messages. Its successor is elected before the old
+ * lease would have expired. */
 static void hand_over_unheard(struct sim *s) {
     unsigned leader = sim_leader(s);
     sim_hand_over(s, leader);
@@ -163,8 +169,8 @@ static void hand_over_unheard(struct sim *s) {
     sim_run(s, 600 * MS, NULL);
 }
 
-/* A leader asks a member that it has not heard yet. It is elected again, and has the answer only then, when the member
- * lacks entries. */
+/* A leader sends heartbeats to a member from which it has not received anything yet. The member's response is delayed
+ * until the same node has been reelected, by which time the member lacks entries. */
 static void answer_late(struct sim *s) {
     unsigned leader = sim_leader(s), mute = (leader + 1) % 3;
     for (unsigned i = 0; i < 3; i++) {
@@ -174,7 +180,9 @@ static void answer_late(struct sim *s) {
     sim_start(s, leader);
     sim_run(s, 2500 * MS, NULL);
     s->asks = true;
-    s->doubled = 1000; /* copies come up to 3 s later: few, since each is a sign of life */
+    /* Duplicate messages only briefly. Duplicates arrive up to 3 s later, and each one counts as contact with its
+     * sender. */
+    s->doubled = 1000;
     sim_run(s, 40 * MS, NULL);
     s->doubled = 0;
     leader = sim_leader(s);
@@ -187,7 +195,8 @@ static void answer_late(struct sim *s) {
     sim_run(s, 1500 * MS, NULL);
 }
 
-/* Step by step, as the leader of a real cluster does. */
+/* Makes `node` a voter through the same sequence of role changes as a real leader. If `old` is not 0, the node replaces
+ * the member with that Raft ID. */
 static void admit(struct sim *s, unsigned node, uint64_t old) {
     uint64_t id;
     enum kl__role role;
@@ -205,7 +214,7 @@ static void lose_for_good(struct sim *s, unsigned node) {
     sim_crash(s, node);
 }
 
-/* A new member takes the place of a dead one. Then the cluster bears the next loss. */
+/* A new member replaces a dead one, after which the cluster must tolerate another failure. */
 static void replace_dead(struct sim *s) {
     unsigned dead = sim_leader(s);
     s->most_voters = 3;
@@ -215,7 +224,8 @@ static void replace_dead(struct sim *s) {
     lose_for_good(s, (dead + 1) % 3);
 }
 
-/* Two are lost with entries that the third lacks. It is recovered, two new ones join, and the old ones come back. */
+/* Two of three nodes fail with entries that the third lacks. The third is recovered as a new incarnation, two new nodes
+ * join it, and then the two old nodes return. */
 static void recover_alone(struct sim *s) {
     unsigned leader = sim_leader(s), left = (leader + 1) % 3;
     connect_only(s, 7 & ~(1u << left));

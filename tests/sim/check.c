@@ -1,4 +1,4 @@
-/* What must hold, whatever fails. */
+/* Checks the invariants that a simulated cluster must maintain under any failure. */
 #include "sim.h"
 
 #include <inttypes.h>
@@ -31,8 +31,8 @@ static void check_voters(struct sim *s, const struct kl__entry *e) {
     }
 }
 
-/* All members get the same entries, in one order and without a gap. An entry is acknowledged when the member that made
- * it gets it back. */
+/* Verifies that all members commit the same entries in the same order, without gaps. An entry counts as acknowledged
+ * once the leader that created it reports it as committed. */
 void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e) {
     struct sim_node *n = &s->nodes[node];
     struct kl_position at = e->shown.at;
@@ -86,7 +86,8 @@ void sim_check_leader(struct sim *s, unsigned node) {
     *leader = node + 1;
 }
 
-/* A member that may answer reads has all that was acknowledged. */
+/* Verifies that a leader with a valid lease has applied every acknowledged entry, and that a read that a quorum has
+ * confirmed includes every entry that was acknowledged before it arrived. */
 void sim_check_reads(struct sim *s) {
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
@@ -110,7 +111,8 @@ void sim_check_reads(struct sim *s) {
     }
 }
 
-/* Whether a member has the new entry, and the same list of members as the leader. */
+/* Returns true if the node is down, or has applied the entry that was submitted after healing and has the given list of
+ * members. */
 static bool agrees(const struct sim *s, const struct sim_node *n, const struct kl__member *members, size_t n_members) {
     struct kl__member own[KL__MAX_MEMBERS];
     if (!n->core) {

@@ -1,11 +1,12 @@
-/* Simulated clusters, one after the other, each from a seed of its own.
+/* Runs simulated clusters one after another, each with its own seed.
  *
- *     sim                  the regression seeds, then the seeds 1 to FIXED_RUNS
- *     sim --seconds N      random seeds for N seconds of CPU time
- *     sim --seed S         that run again
- *     sim --faults         leaves out one rule after the other, and ends with 1 if one is not missed
+ *     sim                  runs the regression seeds, then the seeds 1 to FIXED_RUNS
+ *     sim --seconds N      runs random seeds for N seconds of CPU time
+ *     sim --seed S         repeats the run with seed S
+ *     sim --faults         disables each Raft rule in turn, and exits with 1 if that has no effect
  *
- * A run that finds a fault prints its seed, and the exit status is 1. Only --seconds is not deterministic. */
+ * A run that violates an invariant prints its seed, and the exit status is 1. All modes except --seconds are
+ * deterministic. */
 #include "sim.h"
 
 #include <inttypes.h>
@@ -15,16 +16,18 @@
 
 #define SECOND_US INT64_C(1000000)
 #define FIXED_RUNS 1500 /* about 10 seconds of CPU time in an optimized build */
-#define RULE_RUNS 20000 /* the most runs until a rule that is left out must cause a fault */
+#define RULE_RUNS 20000 /* maximum number of runs within which disabling a rule must cause a violation */
 
-/* Seeds that once found a fault. A change to the models changes what they do, so each also has a case in cases.c. */
+/* Seeds that exposed a bug in the past. Any change to the models changes the run that a seed produces, so each bug also
+ * has a scenario in cases.c. */
 static const uint64_t regression_seeds[] = {
     UINT64_C(8786540364579375088), /* core.commit_members */
 };
 
-/* The machine may be busy with other tests. */
+/* Returns the CPU time used so far. Wall-clock time would be unreliable, because other tests may load the machine. */
 static int64_t cpu_ms(void) { return (int64_t)clock() * 1000 / CLOCKS_PER_SEC; }
 
+/* Prints the log positions, Raft state and member list of each node. */
 static void show_members(const struct sim *s) {
     for (unsigned i = 0; i < s->n_nodes; i++) {
         const struct sim_node *n = &s->nodes[i];
@@ -44,7 +47,8 @@ static void show_members(const struct sim *s) {
     }
 }
 
-/* What is wrong, or NULL. */
+/* Runs one random cluster with failures, then heals it and checks that it converges. Returns the name of the violated
+ * invariant, or NULL. */
 static const char *run(uint64_t seed, struct sim *s, bool shows) {
     sim_begin(s, seed, 0, 0);
     sim_run(s, (5 + (int64_t)sim_below(s, 60)) * SECOND_US, NULL);
@@ -72,7 +76,7 @@ struct totals {
     int64_t simulated_us;
 };
 
-/* Runs one cluster and adds it to the totals. Returns false after printing a fault. */
+/* Runs one cluster and adds it to the totals. If an invariant was violated, prints the violation and returns false. */
 static bool run_and_count(uint64_t seed, struct totals *t) {
     struct sim s;
     run(seed, &s, false);
@@ -88,7 +92,7 @@ static void show_totals(const struct totals *t) {
         t->runs, (double)t->simulated_us / 3.6e9, t->entries, t->reads);
 }
 
-/* Runs the same clusters on every machine. Returns the exit status. */
+/* Runs the regression seeds and the fixed seeds, which are the same on every machine. Returns the exit status. */
 static int run_fixed(void) {
     struct totals t = {0};
     for (size_t i = 0; i < KL_LEN(regression_seeds); i++) {
@@ -116,7 +120,7 @@ static int run_for(int64_t seconds) {
     return 0;
 }
 
-/* By the names of their fault points. */
+/* Fault points that each disable a rule that is required for safety or progress. */
 static const char *const rules[] = {"core.barrier", "core.members_committed", "core.old_entries", "core.prevote_term",
     "reads.later_question", "sim.cursor_from_log", "sim.version", "sim.vote_synced"};
 
@@ -128,7 +132,7 @@ static bool has_leader(struct sim *s) {
     return leads;
 }
 
-/* From the leader's end until another one leads, on average of the same clusters each time. */
+/* Returns the average time from a leader's crash until another node is the leader, over a fixed set of 200 clusters. */
 static int64_t failover_ms(void) {
     int64_t us = 0;
     unsigned clusters = 0;
@@ -151,7 +155,7 @@ static int64_t failover_ms(void) {
     return us / clusters / 1000;
 }
 
-/* Without them a failover takes longer. */
+/* Fault points that each disable a rule that speeds up failover. */
 static const char *const quick_rules[] = {"core.silent_leader", "core.redraw"};
 
 static int try_quick_rules(void) {
@@ -170,6 +174,8 @@ static int try_quick_rules(void) {
     return missed;
 }
 
+/* Disables each rule in turn and runs random clusters until one violates an invariant. Returns 1 if that never happens
+ * for some rule. */
 static int try_rules(void) {
     int missed = 0;
     for (size_t i = 0; i < KL_LEN(rules); i++) {

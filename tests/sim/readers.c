@@ -1,5 +1,6 @@
-/* Readers at every member, by the server's reads.c. Each sees all that was acknowledged when it came, and the cursor
- * that it takes along lies below the number of every entry that follows. */
+/* Simulates read clients on every member, using the server's read barrier in reads.c. Each read must see every entry
+ * that was acknowledged before it arrived, and the cursor that it returns must be below the sequence number of every
+ * later entry. */
 #include "sim.h"
 
 #include <inttypes.h>

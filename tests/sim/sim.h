@@ -1,151 +1,188 @@
-/* Whole clusters in one thread on virtual time: the members' cores are the server's, disks, links and clocks are models
- * that fail. world.c has the models, check.c what must hold, readers.c who reads, main.c the runs.
- * Everything follows from the seed. */
+/* Simulates whole clusters in one thread on virtual time. Each member runs the server's real Raft core, while its disk,
+ * network links and clock are models that can fail. A run is fully determined by its seed.
+ *
+ * world.c implements the models, check.c the invariants, readers.c the read clients, cases.c the scripted scenarios,
+ * and main.c the command line. Nodes are identified by their index in sim.nodes. */
 #ifndef KL_SIM_H
 #define KL_SIM_H
 
 #include "cluster/node.h"
 
 #define MOST_NODES 7
-#define SIM_FIRST_ID 11 /* of the members; the others follow */
+#define SIM_FIRST_ID 11 /* Raft ID of node 0; node i has the ID SIM_FIRST_ID + i */
 
 enum sim_kind { SIM_MESSAGE, SIM_TIMER, SIM_SYNCED, SIM_CLIENT, SIM_TROUBLE, SIM_CHECKPOINT, SIM_HOW_FAR, SIM_SO_FAR };
 struct sim_event {
     int64_t at_us;
-    uint64_t number; /* of two at one moment the older comes first */
+    uint64_t number; /* order of creation, which breaks ties between events with the same time */
     enum sim_kind kind;
-    unsigned node, life; /* events for a life that ended are dropped */
+    /* target node and its restart count; timer, sync and checkpoint events from before a crash are dropped */
+    unsigned node, life;
     struct kl__message *message;
-    uint64_t records;       /* SIM_SYNCED: written when the sync began */
-    unsigned from;          /* SIM_CHECKPOINT: who has it. The last two: the sender */
-    uint64_t ticket, index; /* of these */
+    uint64_t records;       /* SIM_SYNCED: number of records that had been written when the sync started */
+    unsigned from;          /* the node that provides a checkpoint, or that sent a read index request or result */
+    uint64_t ticket, index; /* ticket of a read index request or result, and the log index in a result */
 };
 
-/* One record of a log: an entry, a cut, or a vote. */
+/* One record in a simulated Raft log: an entry, a truncation or a vote. */
 struct sim_record {
     struct kl__entry *entry;
-    uint64_t cut, term, vote; /* cut: entries from here on are void. term: with vote, else 0 */
-    uint64_t commit;          /* the commit index that was known when the entry was appended */
-    uint64_t append;          /* its number, for kl__core_persisted */
+    /* A nonzero `cut` discards the entries from that index on. `term` is nonzero only in a vote record. */
+    uint64_t cut, term, vote;
+    uint64_t commit; /* the commit index that was known when the entry was appended */
+    /* number to pass to kl__core_persisted once this record is synced; set only on the last entry of an append */
+    uint64_t append;
 };
 struct sim_disk {
     struct sim_record *records;
     size_t n, cap, synced;
     bool syncing;
-    struct kl__entry **log; /* by index, as the records say */
+    struct kl__entry **log; /* the current entries, indexed by log index, as derived from the records */
     size_t log_cap;
-    uint64_t before, first, last; /* before: the entry behind which the records begin */
+    /* `before` is the log index that precedes the first record; `first` and `last` delimit the readable entries */
+    uint64_t before, first, last;
     struct kl__raft_log_base base;
 };
 
 struct sim_read {
-    uint64_t term; /* 0: none */
+    uint64_t term; /* leader's term when the read arrived; 0 if no read is pending */
     int64_t came_ms;
-    uint64_t sees, must_see; /* if a majority still follows after it came */
+    /* The commit index and the highest acknowledged index when the read arrived. The first must not be lower than the
+     * second if a quorum confirms the leader afterward. */
+    uint64_t sees, must_see;
 };
 
-struct sim_place { /* the ctx of a member's tables of functions */
+struct sim_place { /* Context that is passed to a node's Raft and read callbacks. */
     struct sim *sim;
     unsigned node;
 };
 
 struct sim_reader {
-    struct sim_place *at; /* NULL: it does not wait */
+    struct sim_place *at; /* the node on which the read is waiting, or NULL if this reader is idle */
     struct kl_task task;
     bool ok;
     uint64_t must_see;
 };
 
 struct sim_node {
-    struct kl__core *core; /* NULL: down */
+    struct kl__core *core; /* NULL while the node is down */
     unsigned life;
     int64_t clock_offset_us, clock_per_mille, timer_us;
     struct sim_disk disk;
-    uint64_t applied, durable; /* by the writer, and in its store after a crash */
-    uint64_t commit;           /* its commit index after the last event */
-    uint64_t waits_for;        /* the entry that its writer has submitted last */
-    bool is_full, fetches;     /* its disk; a checkpoint */
-    bool gone;                 /* down for good, once the others are healed */
-    unsigned incarnation;      /* recoveries that its data has behind it */
-    int64_t seq;               /* the number of the entry that it has submitted last */
+    /* last index that the node has applied, and last index that is guaranteed to survive a crash in its store */
+    uint64_t applied, durable;
+    uint64_t commit;       /* the node's commit index after its most recent event */
+    uint64_t waits_for;    /* index of the entry that the node submitted most recently */
+    bool is_full, fetches; /* whether the node's disk is full, and whether the node is fetching a checkpoint */
+    bool gone;             /* the node stays down permanently once sim_heal is called */
+    unsigned incarnation;  /* number of disaster recoveries that the node's data has been through */
+    int64_t seq;           /* sequence number of the entry that the node submitted most recently */
     struct sim_read read;
     struct kl__reads reads;
     struct sim_reader readers[3];
 };
 
-/* What any member gave out as committed. */
+/* A committed entry, as first reported by any node. All other nodes must report the same entry. */
 struct sim_truth {
     uint64_t term, value;
-    int64_t seq; /* the highest number of the entries up to here */
+    int64_t seq; /* highest sequence number among the entries up to and including this one */
 };
 
 struct sim {
     uint64_t seed, random;
     int64_t now_us;
-    struct sim_event *events; /* a heap */
+    struct sim_event *events; /* pending events, as a min-heap ordered by time */
     size_t n_events, events_cap;
     uint64_t event_number;
     unsigned n_nodes;
     struct sim_node nodes[MOST_NODES];
-    bool cut[MOST_NODES][MOST_NODES]; /* one way */
-    bool calm;                        /* nothing fails any more */
-    bool writers_wait;                /* for their entry, before they submit the next */
-    bool moves;                       /* members come and go */
-    unsigned troubles;                /* kinds that happen, see world.c */
-    bool idle;                        /* clients submit nothing */
+    bool cut[MOST_NODES][MOST_NODES]; /* cut[a][b] is true if messages from node a to node b are dropped */
+    bool calm;                        /* no more random failures are injected */
+    bool writers_wait; /* a leader waits until its previous entry is applied before it submits the next one */
+    bool moves;        /* the run adds, removes, promotes and demotes members */
+    unsigned troubles; /* bit mask of the enabled failures, indexed like the `failures` table in world.c */
+    bool idle;         /* clients submit no entries */
     unsigned founders;
-    bool readers;             /* at all members */
-    bool asks;                /* readers, at once, and not with the next heartbeat */
-    unsigned lost, doubled;   /* of a thousand messages */
-    int64_t link_us, disk_us; /* usually */
+    bool readers; /* clients read from all nodes through the read barrier */
+    /* a leader confirms a read by sending heartbeats immediately, instead of waiting for the next interval */
+    bool asks;
+    unsigned lost, doubled;   /* probability of losing and of duplicating a message, per thousand */
+    int64_t link_us, disk_us; /* typical latency of a message and of a disk sync */
 
-    struct sim_truth *truth; /* by index */
+    struct sim_truth *truth; /* all committed entries; log index i is at position i - 1 */
     size_t n_truth, truth_cap;
-    uint64_t *leaders; /* by term */
+    uint64_t *leaders; /* the leader of each term as its node index plus 1, or 0 if none was seen */
     size_t leaders_cap;
     uint64_t acknowledged, values, reads;
-    int64_t cursor;                    /* the highest that a reader has got */
-    size_t most_voters;                /* 0: any number */
-    uint64_t values_before, new_entry; /* submitted before healing; committed after it */
-    bool moved;                        /* a member, after healing */
-    const char *fault;                 /* the first that was found, NULL: none */
+    int64_t cursor;     /* highest sequence number that any read has returned */
+    size_t most_voters; /* maximum number of voters in a committed configuration; 0 means no limit */
+    /* number of values submitted before sim_heal, and the index of a committed entry that was submitted after it */
+    uint64_t values_before, new_entry;
+    bool moved;        /* a membership change was committed after sim_heal */
+    const char *fault; /* name of the first invariant that was violated, or NULL */
     char text[240];
 };
 
-/* world.c */
+/* ---- world.c ---- */
+/* Returns a pseudorandom number in [0, n) from the simulation's generator. */
 uint64_t sim_below(struct sim *s, uint64_t n);
+/* Returns the node's local clock, which has its own offset and drift. */
 int64_t sim_clock_ms(const struct sim *s, const struct sim_node *n);
-/* founders 0: of a random kind, with trouble. Else one in which nothing fails by itself. */
+/* Initializes and starts a cluster of `nodes` nodes, of which the first `founders` are voters. Such a cluster has no
+ * random failures. If `founders` is 0, the seed chooses the configuration and random failures are enabled. */
 void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes);
+/* Frees the simulation's resources. Its counters and any reported violation remain readable. */
 void sim_end(struct sim *s);
-void sim_run(
-    struct sim *s, int64_t us, bool (*is_done)(struct sim *s)); /* stops at a fault, too; is_done may be NULL */
+/* Processes events for up to `us` microseconds of virtual time. Stops early at a violation, or when `is_done`, which
+ * may be NULL, returns true. */
+void sim_run(struct sim *s, int64_t us, bool (*is_done)(struct sim *s));
+/* Crashes a running node, which loses a random suffix of its unsynced log records and applied entries. */
 void sim_crash(struct sim *s, unsigned node);
+/* Starts a stopped node from its disk, unless it can reach a node of a later incarnation. */
 void sim_start(struct sim *s, unsigned node);
-void sim_forget(struct sim *s, unsigned node); /* flushes its store and discards the beginning of its log */
+/* Flushes the node's store and discards a prefix of its log. */
+void sim_forget(struct sim *s, unsigned node);
+/* Starts a leadership transfer from the node. Does nothing if the node is down. */
 void sim_hand_over(struct sim *s, unsigned node);
+/* Submits a new command entry to a running node, which may reject it. */
 void sim_submit(struct sim *s, unsigned node);
+/* Requests that `leader` change the role of `node`. A rejection is ignored. */
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role);
-void sim_tell(struct sim *s, unsigned from, uint64_t to, struct sim_event e); /* by a link, which may lose it */
-/* The member becomes the only voter of the next incarnation. Entries that it lacks are lost. */
+/* Sends `e` from node `from` to the member with the Raft ID `to`, over a link that may lose it. */
+void sim_tell(struct sim *s, unsigned from, uint64_t to, struct sim_event e);
+/* Performs a disaster recovery: the node becomes the only voter of the next incarnation. Entries that it lacks are
+ * lost. */
 void sim_recover(struct sim *s, unsigned node);
-unsigned sim_leader(struct sim *s); /* some member, when there is none */
-void sim_heal(struct sim *s);       /* all members up, all links whole, from now on */
+/* Returns a node that considers itself the leader, or a random node if there is none. */
+unsigned sim_leader(struct sim *s);
+/* Ends all failures: restores all links and disks, starts every node that is not marked `gone`, and stops those that
+ * are. */
+void sim_heal(struct sim *s);
 
-/* readers.c */
+/* ---- readers.c ---- */
+/* Initializes the node's read barrier state when the node starts. */
 void sim_readers_start(struct sim_place *p);
+/* Starts a read on the node, unless the randomly chosen reader is still waiting. */
 void sim_read(struct sim_place *p);
+/* Passes the node's current Raft state to its read barrier, which completes the reads that are ready. */
 void sim_readers_advance(struct sim *s, unsigned node);
 
-/* cases.c */
-int sim_try_cases(void); /* 1: one goes wrong, or does not without its rule */
+/* ---- cases.c ---- */
+/* Runs the scripted scenarios. Returns 1 if any fails with its Raft rule enabled or never fails with the rule disabled,
+ * otherwise 0. */
+int sim_try_cases(void);
 
-/* check.c */
+/* ---- check.c ---- */
+/* Records an invariant violation with a formatted description. Only the first violation is stored. */
 void sim_found(struct sim *s, const char *fault, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Checks and applies an entry that the node reports as committed. */
 void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e);
+/* Returns the highest sequence number among the entries that the node has applied. */
 int64_t sim_applied_seq(const struct sim *s, const struct sim_node *n);
+/* Checks that no other node has been the leader in the same term, if this node is a leader. */
 void sim_check_leader(struct sim *s, unsigned node);
-void sim_check_reads(struct sim *s); /* at all members, as of now */
-bool sim_is_whole(struct sim *s);    /* all members have an entry that was submitted after healing */
+void sim_check_reads(struct sim *s); /* Checks that no leader could currently serve a stale read. */
+/* Returns true if all members agree on the membership and have applied an entry that was submitted after sim_heal. */
+bool sim_is_whole(struct sim *s);
 
 #endif

@@ -1,4 +1,5 @@
-/* Disks, links, clocks and trouble. An event takes no time; what it causes comes later. */
+/* Models disks, network links, clocks and random failures. Processing an event takes no virtual time; its effects are
+ * scheduled as later events. */
 #include "sim.h"
 
 #include <stdlib.h>
@@ -6,7 +7,7 @@
 #define ELECTION_MS 500
 #define HEARTBEAT_MS 100
 
-/* splitmix64 */
+/* Returns the next number of the simulation's splitmix64 sequence. */
 static uint64_t next(struct sim *s) {
     uint64_t z = s->random += 0x9e3779b97f4a7c15;
     z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9;
@@ -18,7 +19,7 @@ uint64_t sim_below(struct sim *s, uint64_t n) { return next(s) % n; }
 
 static bool chance(struct sim *s, unsigned per_mille) { return sim_below(s, 1000) < per_mille; }
 
-/* Mostly near `usual`, at times much longer. */
+/* Returns a random delay near `usual`. While failures are enabled, 2% of delays are up to 60 times longer. */
 static int64_t delay_us(struct sim *s, int64_t usual) {
     int64_t us = usual / 2 + (int64_t)sim_below(s, (uint64_t)usual);
     return s->calm || !chance(s, 20) ? us : us * (1 + (int64_t)sim_below(s, 60));
@@ -86,6 +87,7 @@ static void free_message(struct kl__message *m) {
     free(m);
 }
 
+/* Sends a Raft message over a simulated link, which may delay, lose or duplicate it. */
 static void send(void *ctx, const struct kl__message *m) {
     const struct sim_place *p = ctx;
     struct sim *s = p->sim;
@@ -96,7 +98,7 @@ static void send(void *ctx, const struct kl__message *m) {
             continue;
         }
         struct kl__message *copy = copy_message(m, SIM_FIRST_ID + p->node);
-        if (kl_fault("sim.version")) { /* each kind begins with it */
+        if (kl_fault("sim.version")) { /* every message type starts with its version field */
             copy->raft.request_vote.version = 0;
         }
         int64_t late_us = copy_no ? (int64_t)sim_below(s, 3000000) : 0;
@@ -192,7 +194,8 @@ static const struct kl__core_ops ops = {send, vote, append, read_log, behind, st
 
 /* ---- members ---- */
 
-/* After each call of its core. */
+/* Must run after each call into the node's core. Applies and checks newly committed entries, advances reads, and
+ * schedules the node's timer. */
 static void look_after(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct kl__entry *e;
@@ -213,7 +216,8 @@ static void look_after(struct sim *s, unsigned node) {
     }
 }
 
-/* Members say hello before anything else: one that meets a later incarnation takes no part any more. */
+/* Returns true if the node can reach a running node of a later incarnation. Real members detect this in their handshake
+ * and then stop participating. */
 static bool is_outdated(const struct sim *s, unsigned node) {
     bool is = false;
     for (unsigned i = 0; i < s->n_nodes; i++) {
@@ -265,7 +269,7 @@ void sim_start(struct sim *s, unsigned node) {
     look_after(s, node);
 }
 
-/* Of what was not synced, the disk may have kept a part. */
+/* The disk retains a random prefix of the records that were not yet synced. */
 void sim_crash(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct sim_disk *d = &n->disk;
@@ -286,7 +290,7 @@ void sim_crash(struct sim *s, unsigned node) {
     d->last = d->before;
     for (size_t i = 0; i < had; i++) {
         if (i < left) {
-            d->records[i].append = 0; /* numbers begin anew with the next core */
+            d->records[i].append = 0; /* append numbers restart with the next core */
             put_record(d, d->records[i]);
         } else {
             kl__entry_unref(d->records[i].entry);
@@ -348,8 +352,9 @@ void sim_forget(struct sim *s, unsigned node) {
     }
 }
 
-/* A copy of another member's store. If the own log has its last entry, or had it once, the log is kept: a majority may
- * count on what follows. */
+/* Installs a checkpoint of another member's store and restarts the node. If the node's log contains the checkpoint's
+ * last entry, or has already compacted it, the log is retained because a quorum may depend on the entries that
+ * follow. */
 static void install(struct sim *s, const struct sim_event *e) {
     struct sim_node *n = &s->nodes[e->node], *from = &s->nodes[e->from];
     struct kl__raft_log_base base;
@@ -404,7 +409,8 @@ unsigned sim_leader(struct sim *s) {
 
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role) {
     struct sim_node *n = &s->nodes[leader];
-    (void)kl__core_set_role(n->core, sim_clock_ms(s, n), SIM_FIRST_ID + node, role, NULL); /* it may refuse */
+    /* the core may reject the change */
+    (void)kl__core_set_role(n->core, sim_clock_ms(s, n), SIM_FIRST_ID + node, role, NULL);
     look_after(s, leader);
 }
 
@@ -422,6 +428,8 @@ static void move_member(struct sim *s, unsigned leader) {
     }
 }
 
+/* Performs one client step on a random node: starts a read and, if the node is the leader, submits entries. Also
+ * schedules the next step. */
 static void be_client(struct sim *s) {
     unsigned node = (unsigned)sim_below(s, s->n_nodes);
     struct sim_node *n = &s->nodes[node];
@@ -450,7 +458,7 @@ static void be_client(struct sim *s) {
     }
 }
 
-/* ---- trouble ---- */
+/* ---- random failures ---- */
 
 static void cut_off(struct sim *s, unsigned node) {
     bool in = chance(s, 700), out = !in || chance(s, 700);
@@ -509,10 +517,11 @@ static void move(struct sim *s, unsigned node) {
     }
 }
 
-/* Each cluster has some kinds of them only: a rare fault needs the same kind again and again, and no other between. */
+/* The failures that can be injected. Each run enables only a random subset, because rare bugs need one kind of failure
+ * to repeat without others in between. */
 static void (*const troubles[])(struct sim *s, unsigned node) = {mend_links, mend_links, turn_on_or_off, turn_on_or_off,
     cut_off, cut_link, restart, fail_power, sim_hand_over, fill_disk, write_out, move, move};
-#define ALWAYS 0xf /* the first, or all would be down for long */
+#define ALWAYS 0xf /* the first four are always enabled; otherwise nodes and links would stay down for too long */
 
 static void make_trouble(struct sim *s) {
     unsigned kind = (unsigned)sim_below(s, KL_LEN(troubles));
@@ -544,6 +553,7 @@ void sim_heal(struct sim *s) {
 
 /* ---- runs ---- */
 
+/* Delivers one event, unless it is obsolete because its node crashed or its timer was rescheduled. */
 static void happen(struct sim *s, const struct sim_event *e) {
     struct sim_node *n = &s->nodes[e->node];
     struct kl_err err = {0};
@@ -559,7 +569,7 @@ static void happen(struct sim *s, const struct sim_event *e) {
             install(s, e);
         }
         return;
-    case SIM_MESSAGE: /* whoever was started meanwhile gets it too */
+    case SIM_MESSAGE: /* messages are delivered even if the node restarted after they were sent */
         if (!n->core) {
             return;
         }
@@ -605,6 +615,7 @@ void sim_run(struct sim *s, int64_t us, bool (*is_done)(struct sim *s)) {
     }
 }
 
+/* Chooses the cluster size, enabled failures, latencies and client behavior of a random run. */
 static void choose(struct sim *s) {
     s->founders = chance(s, 700) ? 3 : 1 + (unsigned)sim_below(s, 5);
     s->moves = chance(s, 400);

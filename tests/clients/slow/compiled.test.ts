@@ -1,4 +1,4 @@
-// Drivers of Go, Rust and Java. Their libraries are compiled when they are installed.
+// Tests the PostgreSQL drivers for Go, Rust and Java. Their libraries are compiled during installation.
 import { installed, missing, testExample } from '../example.js';
 
 testExample('pgx', { skip: missing('pgx') }, async (example) => {

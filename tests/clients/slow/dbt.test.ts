@@ -1,4 +1,4 @@
-// dbt's example project: built twice, tested and documented.
+// Builds dbt's example project twice, runs its tests and generates its documentation.
 import assert from 'node:assert/strict';
 import { installed, missing, testExample } from '../example.js';
 

@@ -1,5 +1,5 @@
-// All of Durable Streams' conformance suite, against one server and against a follower of three.
-// Runs alone: the suite's lifetimes leave half a second.
+// Runs the complete Durable Streams conformance suite against a single server and against a follower in a cluster.
+// Runs alone: the suite's expiry tests have a margin of only half a second.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader, startCluster } from '../../it/lib/cluster.js';
@@ -10,7 +10,7 @@ import { missing } from '../example.js';
 const config = { 'durable_streams.long_poll_seconds': 1 };
 
 for (const where of ['one server', 'a follower']) {
-  test(`the conformance suite passes at ${where}, but for its optional webhooks`, { skip: missing(SET) }, async (t) => {
+  test(`the conformance suite passes on ${where}, except optional webhooks`, { skip: missing(SET) }, async (t) => {
     const nodes = where === 'a follower' ? await startCluster({ config }) : [await Server.start({ config })];
     const leader = nodes.length > 1 ? await findLeader(nodes) : nodes[0];
     const { token } = await leader.createUser('alice');

@@ -1,8 +1,8 @@
-// Prisma's client, of version 7, over tables that Prisma Migrate has made.
+// Tests the Prisma 7 client on tables that Prisma Migrate created.
 //
-// Version 7 migrates with a program that it downloads from its makers, which no registry has. Version 6 has the same
-// engine as WebAssembly in its package, and that runs the migrations here. It cannot read a catalog through its
-// adapter, not PostgreSQL's either: `db push`, `db pull` and `migrate dev` are not tried.
+// Version 7 runs migrations with a binary that it downloads from the vendor and that is not in any package registry.
+// Version 6 includes the same engine as WebAssembly, so it runs the migrations here. That version cannot introspect any
+// database through its adapter, including PostgreSQL, so `db push`, `db pull` and `migrate dev` are not tested.
 import assert from 'node:assert/strict';
 import { installed, missing, testExample } from '../example.js';
 
@@ -15,7 +15,8 @@ const config = `
 
 testExample('Prisma', { skip: missing('prisma') ?? missing('prisma6') }, async (example) => {
   example.usePackages('prisma');
-  example.env.PRISMA_SCHEMA_ENGINE_BINARY = example.env.PRISMA_QUERY_ENGINE_LIBRARY = '/bin/false'; // no downloads
+  // prevents downloads
+  example.env.PRISMA_SCHEMA_ENGINE_BINARY = example.env.PRISMA_QUERY_ENGINE_LIBRARY = '/bin/false';
   await example.shell(`psql -c 'DROP TABLE books'; mkdir six; ln -s '${installed('prisma6', 'node_modules')}' six`);
   const schema = example.read('schema.prisma').replace('"postgresql"', '$&\n  url = env("DATABASE_URL")');
   example.write('six/schema.prisma', schema);
