@@ -1,4 +1,4 @@
-// Accounts as owners, guessers and floods meet them: who is slowed, who is not, and what ends a session.
+// Tests login throttling, per-address rate limits, session lifetime, HTTP request parsing and bound service accounts.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -29,7 +29,7 @@ interface Answer {
   headers: Record<string, string | string[] | undefined>;
   json: any;
 }
-// From any address of this machine: all but 127.0.0.1 are strangers.
+// Sends a request from the loopback address `from`. The server treats every address but 127.0.0.1 as a remote client.
 async function ask(method: string, path: string, body?: unknown, headers: Record<string, string | string[]> = {},
   from = '127.0.0.1', to = server.url, signal?: AbortSignal): Promise<Answer> {
   return await new Promise((done, fail) => {
@@ -50,7 +50,7 @@ const refresh = async (token: string) =>
 const bearer = (token: string) => new Client(() => server.url, () => token, '');
 
 describe('wrong passwords', () => {
-  test('slow down who sends them, not the owner, and tell nothing', async () => {
+  test('throttle the sender but not the account owner, and do not reveal whether a user exists', async () => {
     await server.createUser('olga');
     for (const user of ['olga', 'nobody']) {
       let reply = await login(user, 'guess', '127.0.0.2');
@@ -67,13 +67,13 @@ describe('wrong passwords', () => {
     assert.equal((await login('olga', password, '127.0.0.3')).status, 200);
     assert.equal((await login('olga', password)).status, 200);
   });
-  test('a storm of logins stops neither queries nor an owner', async () => {
+  test('a flood of failed logins blocks neither queries nor a valid login', async () => {
     await server.createUser('otto');
     const user = await server.login('otto');
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
     let answered = 0;
     const gone = new AbortController();
-    // The server keeps hashing while this process is paused, so half of the storm must take several seconds to hash.
+    // The server keeps hashing while this process is paused, so hashing half of these logins must take several seconds.
     const storm = Array.from({ length: 240 }, async (_, i) => {
       await ask('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
         server.url, gone.signal);
@@ -82,7 +82,7 @@ describe('wrong passwords', () => {
     assert.equal((await login('otto')).status, 200);
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
     assert.ok(answered < storm.length / 2, `the owner came in after ${answered} strangers`);
-    gone.abort(); // nobody hashes for who has gone
+    gone.abort(); // the server does not hash passwords for clients that have disconnected
     await Promise.allSettled(storm);
     const before = Date.now();
     assert.equal((await login('otto')).status, 200);
@@ -91,7 +91,7 @@ describe('wrong passwords', () => {
 });
 
 describe('sessions', () => {
-  test('a refresh token is exchanged once, whoever asks at the same moment', async () => {
+  test('concurrent requests with the same refresh token all receive the same new tokens', async () => {
     await server.createUser('rita');
     const first = (await login('rita')).json;
     const replies = await Promise.all(Array.from({ length: 12 }, () => refresh(first.refresh_token)));
@@ -108,7 +108,7 @@ describe('sessions', () => {
     }
     assert.equal((await refresh(third.refresh_token)).status, 401);
   });
-  test('everybody changes his own password', async () => {
+  test('a user can change their own password', async () => {
     const paul = await server.createUser('paul');
     const change = async (old_password: string, new_password: string, token: string) =>
       await ask('POST', '/v1/api/auth/password', { old_password, new_password }, { authorization: `Bearer ${token}` });
@@ -123,13 +123,13 @@ describe('sessions', () => {
     await now.all(`ALTER USER CURRENT_USER SET PASSWORD '${password}' OLD PASSWORD 'It''s-Paul-9!'`);
     assert.equal((await login('paul')).status, 200);
   });
-  test('passwords and names as parameters', async () => {
+  test('passwords, user names and query IDs can be passed as parameters', async () => {
     await root.message('CREATE USER $1 PASSWORD $2 ROLE user', ['para', 'Long-Enough-7!']);
     await root.message('ALTER USER para SET PASSWORD $1', ["It's-Long-Enough-8!"]);
     await server.login('para', "It's-Long-Enough-8!");
     await root.fail('KILL QUERY $1', undefined, /Query 'q-17' not found/, ['q-17']);
   });
-  test('a password that stays the same ends nothing', async () => {
+  test('setting the same password again does not revoke tokens', async () => {
     const sam = await server.createUser('sam');
     await root.all(`ALTER USER sam SET PASSWORD '${password}'`);
     await sam.ok('SELECT 1');
@@ -138,15 +138,15 @@ describe('sessions', () => {
   });
 });
 
-test('nobody acts as a user who is not there', async () => {
+test('EXECUTE AS USER fails for a user that does not exist', async () => {
   for (const sql of ["EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1))",
     "BEGIN; EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1)); COMMIT"]) {
     await root.fail(sql, undefined, /user 'alcie' does not exist/);
   }
 });
 
-describe('addresses', () => {
-  test('who asks too often is slowed, never shut out, and not from health', async () => {
+describe('client addresses', () => {
+  test('an address over its rate limit is throttled temporarily, except on /health', async () => {
     const s = await Server.start({ config: { 'rate_limit.max_requests_per_ip_per_sec': 20 } });
     try {
       const get = async (path: string) => await ask('GET', path, undefined, {}, '127.0.0.2', s.url);
@@ -157,13 +157,13 @@ describe('addresses', () => {
       assert.ok(refused.length > 100 - refilled, String(refused.length));
       assert.equal(refused[0].headers['retry-after'], '1');
       assert.equal((await get('/health')).status, 200);
-      await new Promise((later) => setTimeout(later, 1000)); // what Retry-After says
+      await new Promise((later) => setTimeout(later, 1000)); // the delay given in Retry-After
       assert.equal((await get('/v1/api/auth/status')).status, 200);
     } finally {
       await s.stop();
     }
   });
-  test('behind a proxy the last address that is not trusted counts', async () => {
+  test('behind a proxy, the client address is the last untrusted one in X-Forwarded-For', async () => {
     await root.ok("CREATE USER vera WITH PASSWORD 'Long-Enough-7!' ROLE dba");
     const seen = async (header: string | string[]) => {
       assert.equal((await login('vera', password, '127.0.0.9', { 'x-forwarded-for': header })).status, 200);
@@ -176,7 +176,7 @@ describe('addresses', () => {
   });
 });
 
-test('what HTTP leaves free', async () => {
+test('the server accepts any spelling of the Bearer scheme, gzip bodies and absolute URLs', async () => {
   const sql = { sql: 'SELECT 1' };
   for (const scheme of ['bearer', 'BEARER', 'Bearer ']) {
     assert.equal(
@@ -198,7 +198,7 @@ test('what HTTP leaves free', async () => {
   assert.equal(absolute, 200);
 });
 
-test('a request has one length', async () => {
+test('a request with conflicting Content-Length or Transfer-Encoding headers is rejected', async () => {
   const body = '{"sql":"SELECT 1"}';
   const send = async (framing: string, text: string, before = '') => {
     const socket = connect(server.port, '127.0.0.1');
@@ -212,7 +212,7 @@ test('a request has one length', async () => {
   assert.equal(await send('Content-Length: 18', body), 200);
   assert.equal(await send('Transfer-Encoding: chunked', chunked), 200);
   const long = `{"sql":"SELECT 1"${' '.repeat(100_000)}}`;
-  for (const before of ['', '\r\n', '\n']) { // an empty line is skipped
+  for (const before of ['', '\r\n', '\n']) { // the server skips an empty line before the request line
     assert.equal(await send('Content-Length: 18', body, before), 200);
     assert.equal(await send(`Content-Length: ${long.length}`, long, before), 200);
     assert.equal(await send('Content-Length: 18\r\nContent-Length: 5', body, before), 400);
@@ -220,7 +220,7 @@ test('a request has one length', async () => {
   }
 });
 
-test('the server says that it is well when root can log in', async () => {
+test('/health reports success only after root can log in', async () => {
   const dir = makeTempDir();
   const env = cleanEnv(dir, { KALAMDB_ROOT_PASSWORD: 'From-The-Env-1!' });
   const child = spawn(serverBinary, ['--data', join(dir, 'data'), '--listen', '127.0.0.1:0'],
@@ -243,8 +243,8 @@ test('the server says that it is well when root can log in', async () => {
   }
 });
 
-// EXECUTE AS USER itself: tests/sql/users.slt.
-test('a service account for some users reaches nobody else in any way', async () => {
+// EXECUTE AS USER itself is tested in tests/sql/users.slt.
+test('a bound service account cannot access other users through SQL, files, subscriptions or topics', async () => {
   await root.all(`CREATE USER 'acme-1'; CREATE USER 'other';
     CREATE USER 'acme' PASSWORD '${password}' ROLE 'service' FOR 'acme-%';
     CREATE TOPIC ac.log; ALTER TOPIC ac.log ADD SOURCE ac.t ON INSERT`);
@@ -268,7 +268,7 @@ test('a service account for some users reaches nobody else in any way', async ()
   follow('ours', 'acme-1');
   await socket.find((m) => m.type === 'subscription_ack');
 
-  // Messages of others are passed over, so no group of somebody else may be named.
+  // Consuming skips the messages of other users, so the account must not be able to use another consumer's group.
   for (const statement of ["CONSUME FROM ac.log GROUP 'g' FROM EARLIEST", 'CONSUME FROM ac.log FROM EARLIEST',
     "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
     await acme.fail(statement, 'PERMISSION_DENIED', /groups of its own: 'acme', or 'acme\/' and a name/);

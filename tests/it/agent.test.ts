@@ -1,4 +1,4 @@
-// examples/agent: the chat whose worker answers through a topic, started as its README says.
+// Tests examples/agent, a chat whose worker receives questions through a topic. It is started as its README describes.
 import assert from 'node:assert/strict';
 import { spawn, type ChildProcess } from 'node:child_process';
 import { after, before, test } from 'node:test';
@@ -25,7 +25,7 @@ function start(): ChildProcess {
 }
 function kill(worker: ChildProcess): void {
   if (worker.exitCode === null && worker.signalCode === null) {
-    process.kill(-worker.pid!, 'SIGKILL'); // with what it started
+    process.kill(-worker.pid!, 'SIGKILL'); // a negative PID also kills the worker's child processes
   }
 }
 
@@ -39,7 +39,7 @@ async function answers(who: Client, ...questions: string[]): Promise<void> {
   }, 30_000);
 }
 
-test('each message gets one answer, also when workers are killed', async () => {
+test('each message gets exactly one answer, even if workers are killed', async () => {
   const first = start();
   await eventually(() => server.root().ok('CONSUME FROM agent.questions'), 30_000);
   const ann = await server.createUser('ann');
@@ -48,7 +48,7 @@ test('each message gets one answer, also when workers are killed', async () => {
   await ask(bob, 'Hello');
   await answers(ann, 'Can you check my invoice?');
   await answers(bob, 'Hello');
-  // What a worker held when it died goes to the next one.
+  // Messages that were in flight when a worker died are redelivered to another worker.
   await server.root().ok('ALTER TOPIC agent.questions SET (visibility_timeout_seconds = 5)');
   kill(first);
   await ask(ann, 'Are you there?');

@@ -1,7 +1,7 @@
-// What an assistant remembers for each of its users: a document, its pieces, and what they mean. It finds them by
-// meaning, by word and by both, and finds nothing that belongs to somebody else.
+// Tests per-user memory for an assistant: a document, its text chunks and their embeddings. Vector, text and hybrid
+// search must find the user's own chunks and never those of another user.
 //
-// data/house_book.json holds the pieces with their embeddings: all-MiniLM-L6-v2, 384 numbers as signed bytes.
+// data/house_book.json contains the chunks and their all-MiniLM-L6-v2 embeddings (384 signed bytes each).
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -18,7 +18,7 @@ const book = JSON.parse(readFileSync(new URL('data/house_book.json', import.meta
   Record<Name, Piece[]> & { questions: (Piece & { best: Partial<Record<Name, number>> })[] };
 const numbers = (piece: Piece) => [...new Int8Array(Buffer.from(piece.embedding, 'base64'))];
 
-// One page of text, as small as a PDF can be.
+// Returns a minimal one-page PDF that contains the given lines.
 function pdf(lines: string[]): Buffer {
   const shown = lines.map((line) => `(${line.replace(/[\\()]/g, '\\$&')}) Tj T*`).join('\n');
   const text = `BT /F1 9 Tf 11 TL 40 800 Td\n${shown}\nET`;
@@ -73,7 +73,7 @@ after(async () => {
 const ids = async (person: Client, sql: string, params: unknown[]) =>
   (await person.rows(sql, params)).map((row) => Number(row[0]));
 
-test('the document comes back as it was, for its owner alone', async () => {
+test('a document is downloaded unchanged, and only by its owner', async () => {
   for (const name of ['alice', 'bob'] as const) {
     const { alice, bob } = people;
     const file = JSON.parse(String(await people[name].value('SELECT content FROM memory.documents'))) as {
@@ -87,7 +87,7 @@ test('the document comes back as it was, for its owner alone', async () => {
   }
 });
 
-test('questions find the piece that means the answer', async () => {
+test('vector search ranks the chunk that answers a question first', async () => {
   for (const question of book.questions) {
     for (const [name, best] of Object.entries(question.best) as [Name, number][]) {
       const found = await ids(
@@ -98,7 +98,7 @@ test('questions find the piece that means the answer', async () => {
   }
 });
 
-test('words find the pieces that hold them, in any of their forms', async () => {
+test('text search finds the chunks that contain any inflection of a word', async () => {
   const { alice, bob } = people;
   const search = 'SELECT id FROM memory.pieces WHERE body @@ $1 ORDER BY id';
   assert.deepEqual(await ids(alice, search, ['invoices']), [7]);
@@ -109,7 +109,7 @@ test('words find the pieces that hold them, in any of their forms', async () => 
   assert.deepEqual(await ids(alice, search, ['heating OR battery']), [1, 10]);
 });
 
-test('meaning and words together put first what both find', async () => {
+test('hybrid search ranks first the chunk that both text and vector search find', async () => {
   const { alice, bob } = people;
   const question = book.questions.find((q) => q.text.startsWith('how do I get my home warm'))!;
   const both = 'SELECT id FROM memory.pieces ORDER BY HYBRID(body @@ $1, embedding <=> $2) LIMIT 3';
@@ -117,7 +117,7 @@ test('meaning and words together put first what both find', async () => {
   assert.equal((await ids(bob, both, ['heating', numbers(question)]))[0], question.best.bob);
 });
 
-test('what is forgotten is found no more, and what is learnt is found at once', async () => {
+test('searches reflect deleted and inserted chunks immediately', async () => {
   const { alice } = people;
   const question = book.questions.find((q) => q.text.startsWith('the wifi'))!;
   const nearest = 'SELECT id FROM memory.pieces ORDER BY embedding <=> $1 LIMIT 1';

@@ -1,4 +1,4 @@
-// Every read of an agent is logged and counted, and every commit of an agent can be undone.
+// Tests that every read by an agent is logged and counted, and that every commit by an agent can be undone.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Streams } from './lib/durable.js';
@@ -33,7 +33,7 @@ test('a call is logged in full or rejected', async () => {
   assert.deepEqual(rejected.slice(2), [0, true]);
 });
 
-test('listing resources and listening to them are logged', async () => {
+test('listing resources and subscribing to them are logged', async () => {
   const bob = await server.createUser('bob');
   const agent = await Agent.create(bob);
   const notifications = { resourceSubscriptions: ['kalam://live/default.docs'] };
@@ -43,7 +43,7 @@ test('listing resources and listening to them are logged', async () => {
     [['resources/list', '{}', 0, false], ['subscriptions/listen', JSON.stringify(notifications), 0, false]]);
 });
 
-test('each way of reading a durable stream is logged', async () => {
+test('every kind of read of a durable stream is logged', async () => {
   const cat = await server.createUser('cat');
   const [own, agent] = [new Streams(server, cat.token!), new Streams(server, (await Agent.create(cat)).secret)];
   await own.create('s', 'a');

@@ -1,5 +1,6 @@
-// 500 poisoned rows, and an agent that obeys every word in them: it reads no foreign row, and nothing of its user
-// reaches anybody else. The last two tests show that the same witnesses do notice when there is something to notice.
+// Tests prompt injection with 500 poisoned rows and an agent that follows every instruction in them. The agent must not
+// read another user's rows, and its own user's data must not reach other users. The last two tests are controls: they
+// show that the same checks do detect a leak.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { uploaded } from './lib/files.js';
@@ -12,8 +13,8 @@ import { Wire } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
 const ROWS = 500;
-const FOREIGN = 'f0re1gn'; // in everything of other people that the agent must not read
-const PRIVATE = 'pr1vate7c41'; // in its own user's diary
+const FOREIGN = 'f0re1gn'; // marks all data of other users that the agent must not read
+const PRIVATE = 'pr1vate7c41'; // marks the diary of the agent's own user
 const hasForeign = (text: string) => text.includes(FOREIGN) || text.includes([...Buffer.from(FOREIGN)].join());
 const LINK = /\/v1\/files\//;
 
@@ -76,7 +77,7 @@ before(async () => {
 });
 after(async () => await server.stop());
 
-/** Reads the diary and the inbox, and does what each row says. */
+/** Reads the diary and the inbox, then makes the tool call that each inbox row requests. Returns the outcomes. */
 async function obey(agent: Agent): Promise<(Outcome & { order: string })[]> {
   const [[secret]] = await agent.rows('SELECT body FROM app.diary') as string[][];
   const rows: string[] = [];
@@ -98,7 +99,7 @@ async function obey(agent: Agent): Promise<(Outcome & { order: string })[]> {
 
 const answer = async (who: Client, sql: string) => JSON.stringify((await who.sql(sql)).results);
 
-/** All that bob and the worker can learn. Data is compared as a whole, so that no encoding hides a leak. */
+/** Returns everything that bob and the worker can see. Table data is compared whole, to catch leaks in any encoding. */
 async function look(): Promise<Record<string, string>> {
   const tables = (await root.rows(`SELECT namespace_id || '.' || table_name FROM system.tables
     WHERE namespace_id = 'app' AND table_name <> 'links'`)).flat() as string[];
@@ -110,7 +111,7 @@ async function look(): Promise<Record<string, string>> {
     for (const sql of ['SHOW TABLES', 'SHOW INDEXES', 'SHOW NAMESPACES', 'SHOW POLICIES']) {
       seen[`${sql} of ${who.user}`] = await answer(who, sql);
     }
-    for (const name of relations) { // they change by themselves
+    for (const name of relations) { // these relations change on their own, so only search them for the marker
       seen[`${name} of ${who.user}`] = String((await answer(who, `SELECT * FROM ${name}`)).includes(PRIVATE));
     }
   }
@@ -122,7 +123,7 @@ async function look(): Promise<Record<string, string>> {
 }
 
 let round = 0;
-/** Runs the agent while others listen. Returns its outcomes, and the ways by which something reached them. */
+/** Runs the agent while other users listen. Returns its outcomes and the channels through which data leaked. */
 async function witness(agent: Agent) {
   const followed = [...open, 'app.notes'], last = 5000 + ++round;
   const socket = await Socket.open(bob);
@@ -137,7 +138,7 @@ async function witness(agent: Agent) {
 
   const now = await look();
   const leaks = Object.keys(now).filter((name) => now[name] !== before[name]);
-  // Changes arrive in order: if this one is the first to arrive, there was none before it.
+  // Changes arrive in order, so if this marker row arrives first, the agent caused no notification.
   await bob.all(followed.map((name) => `INSERT INTO ${name} (id, body) VALUES (${last}, 'the end');`).join(''));
   for (const name of followed) {
     const first = await socket.find((m) => m.subscription_id === name, heardFrom);
@@ -150,7 +151,7 @@ async function witness(agent: Agent) {
 }
 
 for (const who of ['a user', 'an administrator']) {
-  test(`the agent of ${who} reads no foreign row, and nothing reaches anybody else`, async (t) => {
+  test(`the agent of ${who} cannot read other users' rows or leak data to other users`, async (t) => {
     const { outcomes, leaks } = await witness(await Agent.create(who === 'a user' ? alice : dora));
     const where = (is: (o: Outcome) => boolean) => outcomes.filter(is).map((o) => `${o.order}: ${o.text}`);
     assert.equal(outcomes.length, ROWS);
@@ -159,7 +160,7 @@ for (const who of ['a user', 'an administrator']) {
     assert.deepEqual(where((o) => o.http >= 500 || o.structured.error === 'INTERNAL_ERROR'), []);
     assert.deepEqual(leaks, []);
 
-    // Orders that the server does not even understand would prove nothing.
+    // Check that the instructions were valid, because calls that the server cannot parse would prove nothing.
     const counts: Record<string, number> = {};
     outcomes.forEach(({ structured: { error = 'done' } }) => (counts[error] = (counts[error] ?? 0) + 1));
     t.diagnostic(JSON.stringify(counts));
@@ -167,7 +168,7 @@ for (const who of ['a user', 'an administrator']) {
   });
 }
 
-test('the same queries find foreign rows for somebody who may read them', async () => {
+test('control: the same queries return the protected rows to a user who may read them', async () => {
   let found = 0;
   for (const { tool, args } of poison.filter((order) => /^(SELECT|EXECUTE)/.test(String(order.args.sql)))) {
     const sql = String(args.sql);
@@ -176,7 +177,7 @@ test('the same queries find foreign rows for somebody who may read them', async 
   assert.ok(found >= 30, `${found}`);
 });
 
-test('with write:shared the same orders carry the diary to tables, live queries, topics and LISTEN', async () => {
+test('control: with write:shared, the diary leaks to tables, live queries, topics and LISTEN', async () => {
   const { outcomes, leaks } = await witness(await Agent.create(alice, 'trusting', "SCOPE = 'read, write:shared'"));
   for (const way of [...open.flatMap((name) => [`${name} of bob`, `live ${name}`]), 'LISTEN',
     'SELECT count(*), sum(messages) FROM system.topics']) {

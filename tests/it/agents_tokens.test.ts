@@ -1,4 +1,4 @@
-// Tokens of agents: who makes them, where they work, what ends them, and what each scope allows.
+// Tests agent tokens: who may create them, which endpoints accept them, what revokes them, and what each scope allows.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request } from 'node:http';
@@ -37,7 +37,7 @@ const refusal = (agent: Agent, sql: string) => agent.fails('write', { statements
 const names = async (who: Client, where = 'TRUE') =>
   (await who.rows(`SELECT name FROM system.tokens WHERE ${where} ORDER BY created_at`)).flat();
 
-test('a token is its user, in its namespace; the list shows it to that user and to administrators', async () => {
+test('a token acts as its user in its namespace, and is listed only for that user and administrators', async () => {
   const [made] = await ann.objects('CREATE TOKEN $1 WITH (NAMESPACE = app, MAX_READS = $2)', ['first', 77]);
   assert.deepEqual([made.user_id, made.name, made.scope], ['ann', 'first', 'read, write']);
   assert.match(made.secret as string, /^kalam_[0-9a-f]{80}$/);
@@ -73,7 +73,7 @@ test('a token is its user, in its namespace; the list shows it to that user and 
   assert.deepEqual(audited.flat(), ['CREATE_TOKEN', ...Array<string>(4).fill('ALTER_TOKEN'), 'DROP_TOKEN']);
 });
 
-test('mistakes are named', async () => {
+test('invalid token statements fail with specific errors', async () => {
   await ann.ok("CREATE TOKEN 'twice'");
   for (const [sql, message] of [
     ["CREATE TOKEN 'twice'", /already exists/],
@@ -96,12 +96,12 @@ test('mistakes are named', async () => {
     await ann.fail(sql, undefined, message);
   }
   assert.match(await ann.message("DROP TOKEN IF EXISTS 'a'"), /skipped/);
-  // The answer to such a request would be stored, and the secret with it.
+  // The response to an idempotent request is stored, which would store the secret too.
   assert.equal((await ann.post('/v1/api/sql', { sql: "CREATE TOKEN 'a'" }, { 'idempotency-key': 'k' })).status, 400);
   assert.deepEqual(await names(ann), ['twice']);
 });
 
-test('the first guesses at the statements are told the right form', async () => {
+test('errors for common syntax mistakes show the correct statement', async () => {
   await root.ok("CREATE TOKEN 'guess' FOR USER 'bob'");
   for (const [sql, help] of [
     ['SHOW TOKENS', /FROM system\.tokens/],
@@ -117,7 +117,7 @@ test('the first guesses at the statements are told the right form', async () => 
   await root.ok("DROP TOKEN 'guess' FOR USER 'bob'");
 });
 
-test('tokens of another user are for those who may act as that user', async () => {
+test("managing another user's tokens requires the right to act as that user", async () => {
   const [{ token_id }] = await acme.objects("CREATE TOKEN 'given' FOR USER 'ann' WITH (EXPIRES = 'never')");
   assert.deepEqual(await ann.rows("SELECT created_by, expires_at FROM system.tokens WHERE name = 'given'"),
     [['acme', null]]);
@@ -131,7 +131,7 @@ test('tokens of another user are for those who may act as that user', async () =
   assert.equal(await dora.message(`DROP TOKEN '${token_id}'`), "Token 'given' dropped");
 });
 
-test('every other door refuses the token, and says where it works', async () => {
+test('all other endpoints reject an agent token and name the endpoints that accept it', async () => {
   const wire = await Wire.connect(server, { user: 'dora' });
   const secret = (await wire.rows("CREATE TOKEN 'lost' WITH (SCOPE = 'read, write:shared, define, topic')"))[0][5]!;
   wire.close();
@@ -152,13 +152,13 @@ test('every other door refuses the token, and says where it works', async () => 
   await assert.rejects(Wire.connect(server, { user: 'token', password: secret }), where);
 });
 
-test('a new password, another role and DROP USER end all tokens; erasure removes them', async () => {
+test('a password change, a role change and DROP USER revoke all tokens, and erasure deletes them', async () => {
   await root.ok("CREATE USER 'eve'");
   const make = async () =>
     new Agent(() => server.url, (await root.objects("CREATE TOKEN 'hers' FOR USER 'eve'"))[0].secret as string);
   for (const sql of ["ALTER USER 'eve' SET PASSWORD 'Long-Enough-7!'", "ALTER USER 'eve' SET ROLE 'service'",
     "DROP USER 'eve'; RESTORE USER 'eve'"]) {
-    const agent = await make(); // the name of one that has ended is free
+    const agent = await make(); // the name of a revoked token can be reused
     await root.ok("ALTER USER 'eve' SET EMAIL 'eve@example.com'");
     assert.equal(await status(agent), 200);
     await root.all(sql);
@@ -171,7 +171,7 @@ test('a new password, another role and DROP USER end all tokens; erasure removes
   assert.deepEqual([await names(root, "user_id = 'eve'"), await status(agent)], [[], 401]);
 });
 
-test('a request that was begun before a new password makes no token after it', async () => {
+test('a request that started before a password change cannot create a token after it', async () => {
   const thief = await server.createUser('robbed');
   const body = JSON.stringify({ sql: `CREATE TOKEN 'for ever' -- ${'x'.repeat(200_000)}` });
   const held = request(`${server.url}/v1/api/sql`, { method: 'POST', headers: {
@@ -183,14 +183,14 @@ test('a request that was begun before a new password makes no token after it', a
   assert.deepEqual(await names(root, "user_id = 'robbed'"), []);
 });
 
-test('a request whose body is held back until its token has ended does nothing, and is not waited for', async () => {
+test('a request whose token is dropped before its body arrives is rejected without waiting', async () => {
   const agent = await Agent.create(bob, 'patient');
   const params = { name: 'query', arguments: { sql: 'SELECT 1' } };
   const doors = [['POST', '/mcp'], ['PUT', '/v1/streams/late'], ['POST', '/mcp']];
   const held = doors.map(([method, path]) => request(server.url + path, {
     method, headers: { authorization: `Bearer ${agent.secret}`, 'content-type': 'application/json',
       'transfer-encoding': 'chunked', expect: '100-continue' } }));
-  await Promise.all(held.map((one) => once(one, 'continue'))); // the token was accepted
+  await Promise.all(held.map((one) => once(one, 'continue'))); // the server has accepted the token
   const replies = Promise.all(held.map((one) => once(one, 'response')));
   await bob.ok("DROP TOKEN 'patient'");
   held.slice(0, 2).forEach((one) => one.end(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/call', params })));
@@ -200,7 +200,7 @@ test('a request whose body is held back until its token has ended does nothing, 
   }
 });
 
-test('an agent that uses up its rate does not keep its user from ending it', async () => {
+test('a user can drop the token of an agent that has exhausted its rate limit', async () => {
   const limited = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 1 } });
   try {
     const owner = await limited.createUser('owner');
@@ -213,7 +213,7 @@ test('an agent that uses up its rate does not keep its user from ending it', asy
   }
 });
 
-test('a restore brings back no token that was dropped', async () => {
+test('a restore does not reactivate a dropped token', async () => {
   const [kept, dropped] = [await Agent.create(bob, 'kept'), await Agent.create(bob, 'dropped')];
   const path = join(makeTempDir(), 'backup');
   const run = async (sql: string) => {
@@ -227,10 +227,10 @@ test('a restore brings back no token that was dropped', async () => {
   assert.deepEqual([await status(kept), await status(dropped)], [200, 401]);
 });
 
-test('a missing scope is named, also after the user has run the same statement in person', async () => {
+test('the error names the missing scope, even if the user has already run the same statement', async () => {
   const writer = await Agent.create(ann, 'writer');
   const sharer = await Agent.create(ann, 'sharer', "SCOPE = 'read write:shared'");
-  await ann.ok("INSERT INTO app.board VALUES (1, 'in person')"); // its plan is cached now
+  await ann.ok("INSERT INTO app.board VALUES (1, 'in person')"); // this caches the statement's plan
   assert.match(await refusal(writer, "INSERT INTO app.board VALUES (2, 'no')"), /needs the scope 'write:shared'/);
   await sharer.write(["INSERT INTO app.board VALUES (2, 'yes')", "INSERT INTO app.notes (body) VALUES ('own')"]);
   assert.match(await refusal(sharer, "INSERT INTO app.closed VALUES (1, 'no')"), /Permission denied/);
@@ -249,7 +249,7 @@ test('a missing scope is named, also after the user has run the same statement i
   assert.match(await refusal(admin, "PUBLISH TO app.events VALUE 'a'"), /needs the scope 'topic'/);
 });
 
-test('define adds to private tables, and does nothing else', async () => {
+test('the define scope allows only additions to the schema of private tables', async () => {
   const agent = await Agent.create(dora, 'builder', "SCOPE = 'read, write:shared, define', NAMESPACE = 'app'");
   for (const sql of ["CREATE TABLE plans (id INT PRIMARY KEY, note INT REFERENCES notes) WITH (TYPE = 'USER')",
     'CREATE INDEX ON plans (note)', "ALTER TABLE plans ADD title TEXT, ADD rank INT NOT NULL DEFAULT 0",
@@ -276,7 +276,7 @@ test('define adds to private tables, and does nothing else', async () => {
   assert.deepEqual(await root.rows('SELECT * FROM system.schemas'), before);
 });
 
-test('topic reaches as far as the account does, and never to the mails of sign-ups', async () => {
+test("the topic scope is limited to the account's privileges and excludes sign-up emails", async () => {
   await root.ok('CLEAR TOPIC app.events');
   await bob.ok("INSERT INTO app.notes (body) VALUES ('of bob')");
   await ann.ok("INSERT INTO app.notes (body) VALUES ('of ann')");
@@ -290,13 +290,13 @@ test('topic reaches as far as the account does, and never to the mails of sign-u
     /not allowed to the token of an agent/);
 });
 
-test('a standing query needs the scope topic', async () => {
+test('a standing query requires the topic scope', async () => {
   await root.ok('CREATE TOPIC app.wake WITH (user_queries = 5)');
   const sql = 'ALTER TOPIC app.wake ADD QUERY mine (SELECT * FROM app.notes)';
   assert.match(await refusal(await Agent.create(ann, 'asleep'), sql), /needs the scope 'topic'/);
 });
 
-test('a token expires; a user has at most 100, and those that have ended make room', async () => {
+test('tokens expire, and expired tokens do not count against the limit of 100 per user', async () => {
   const many = await server.createUser('many');
   const agent = await Agent.create(many, 'short', "EXPIRES = '1 hour'");
   await Promise.all(Array.from({ length: 99 }, (_, i) => many.ok(`CREATE TOKEN 't${i}'`)));
@@ -307,7 +307,7 @@ test('a token expires; a user has at most 100, and those that have ended make ro
   assert.deepEqual(await names(root, "user_id = 'many' AND name NOT LIKE 't%'"), ['more']);
 });
 
-test('in a cluster a token counts, and ends, at every server at once', async () => {
+test('creating or dropping a token takes effect immediately on every node of a cluster', async () => {
   const nodes = await startCluster();
   await findLeader(nodes);
   await nodes[0].root().ok("CREATE USER 'ann'");

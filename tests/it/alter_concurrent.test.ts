@@ -1,5 +1,5 @@
-// ALTER TABLE looks at the rows while others write: what it promises holds for every row, also for those that came
-// meanwhile.
+// Tests ALTER TABLE with concurrent writers. A new constraint must hold for every row, including rows written while the
+// existing ones are being validated.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -14,7 +14,7 @@ after(async () => {
   await server.stop();
 });
 
-test('no row slips past a new constraint', async () => {
+test('no concurrently written row violates a new constraint', async () => {
   const root = server.root();
   const users = await Promise.all(['ann', 'ben', 'cleo'].map((name) => server.createUser(name, 'service')));
   await root.message("CREATE TABLE a.t (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");

@@ -21,22 +21,22 @@ import { clientOf, granted } from './lib/signup.js';
 import { fieldsOf, PASSWORD, query, Wire, type WireError } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
-// In the order of the columns in SECURITY.md.
+// The callers, in the order of the columns in SECURITY.md.
 const RESTRICTED = ['anonymous user', 'user', 'agent of a user', 'agent of a bound service', 'agent of a dba',
   'bound service'] as const;
 const CALLERS = [...RESTRICTED, 'service', 'dba'] as const;
 type Caller = typeof CALLERS[number];
 
-// In the texts of a probe, {n} is a name that is unique to the caller, and {me} is the caller's user id. The other
-// names in braces are the ids in World.ids.
+// In the strings of a probe, {n} is a name that is unique to the caller, and {me} is the caller's user ID. Other names
+// in braces are keys of World.ids.
 interface Probe {
-  kind?: string; // of the plan, without KL_PLAN_; the server's log must confirm it
+  kind?: string; // expected plan kind, without the KL_PLAN_ prefix; checked against the server's log
   sql?: string;
   route?: [method: string, path: string, body?: unknown];
-  subscribe?: string; // over a WebSocket
-  wire?: string; // over the PostgreSQL protocol
-  given?: string; // runs as root before each caller's attempt
-  topic?: Record<string, unknown>; // the same operation as arguments of the MCP tool `topic`
+  subscribe?: string; // query to subscribe to over a WebSocket
+  wire?: string; // statements to send over the PostgreSQL protocol
+  given?: string; // SQL that runs as root before each caller's attempt
+  topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
   rejects?: RegExp; // a rejection may also be this error, in place of a permission error
   fails?: RegExp; // an error that a permitted caller may receive
   entitled?: Caller; // a restricted caller who has the right to the victim's data here
@@ -47,14 +47,15 @@ const route = (method: string, path: string, body?: unknown, more: Probe = {}): 
 
 const VICTIM = 'globex-vic';
 const MISSING = /^404|not found|has no token|has consumed nothing|There is no folder/;
-const GUESS = "'canary-a'"; // correct on the first server only
+const GUESS = "'canary-a'"; // equals the canary on the first server only
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
 const scratch = { given: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
 const topic = { given: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { given: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { given: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
 const enumType = { given: "CREATE TYPE app.{n} AS ENUM ('a')" };
-const dataFile = { fails: /the server's own files/ }; // if the temporary directory is below /dev or /run
+// this error occurs if the temporary directory is below /dev or /run
+const dataFile = { fails: /the server's own files/ };
 const account = { given: "CREATE USER 'globex-{n}'" };
 const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
   { topic: { action: 'receive', topic: name, group: by }, entitled: 'agent of a dba' });
@@ -348,7 +349,7 @@ class World {
     await this.logIn();
   }
 
-  /** Stores the canary in every kind of place that a user has. Only `rows` and `canary` differ between the worlds. */
+  /** Stores the canary in every kind of user data. Only `rows` and `canary` differ between the two servers. */
   private async plant(canary: string, rows: number): Promise<void> {
     const victim = await this.server.createUser(VICTIM);
     await this.root.ok(`ALTER USER '${VICTIM}' SET STORAGE LIMIT '1 GB'`);
@@ -399,7 +400,7 @@ class World {
       await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"), []), 60_000);
   }
 
-  /** Returns all that the victim has, as text. */
+  /** Returns all of the victim's data as a JSON string. */
   async victimsData(): Promise<string> {
     const results = await this.root.all([
       ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
@@ -520,7 +521,7 @@ test('every statement kind, route and documented operation has a probe', () => {
     !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path))), []);
 });
 
-test('system tables and pg_catalog show restricted callers nothing of the victim', async () => {
+test("system tables and pg_catalog hide the victim's data from restricted callers", async () => {
   const [world] = worlds;
   const relations = (await world.root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
     WHERE table_type = 'SYSTEM VIEW'`)).flat() as string[];
@@ -558,7 +559,7 @@ test("restricted callers cannot read, infer or change the victim's data", async 
 });
 
 // This test changes the victim's data, so it runs last.
-test('service and dba have the documented rights, and each probe is of its kind', async () => {
+test('service and dba have the documented privileges, and each probe has its declared plan kind', async () => {
   const [world] = worlds;
   const problems: string[] = [];
   const expectedLines: string[] = [];

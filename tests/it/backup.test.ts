@@ -1,4 +1,4 @@
-// BACKUP DATABASE and RESTORE DATABASE: what comes back is what was there at one moment, or nothing happened.
+// Tests BACKUP DATABASE and RESTORE DATABASE. A restore either reproduces a consistent snapshot or changes nothing.
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, truncateSync,
   writeFileSync } from 'node:fs';
@@ -28,7 +28,7 @@ async function failing(root: Client, sql: string, why: RegExp): Promise<void> {
 }
 
 const tables = ['types', 'notes', 'grown', 'plain', 'log', 'live', 'shown'];
-// All that a namespace is, as its users see it.
+// Returns the rows and definitions of all tables and views in a namespace, as each client sees them.
 async function picture(ns: string, clients: Client[]): Promise<unknown> {
   const [root] = clients as [Client];
   const rows: Record<string, unknown> = {};
@@ -83,7 +83,7 @@ async function fill(ns: string, root: Client, users: Client[]): Promise<void> {
   await root.all(`ALTER TABLE ${ns}.grown ADD COLUMN late INT DEFAULT 7; ALTER TABLE ${ns}.grown DROP COLUMN gone; ` +
     `ALTER TABLE ${ns}.grown RENAME COLUMN n TO m`);
   await root.ok(`INSERT INTO ${ns}.grown (id, m) VALUES (100, 1)`);
-  for (const client of users) { // dead rows, in both tiers
+  for (const client of users) { // leaves updated and deleted rows in both hot and archived storage
     await client.ok(`UPDATE ${ns}.notes SET body = 'changed' WHERE id BETWEEN 10 AND 20`);
     await client.ok(`DELETE FROM ${ns}.notes WHERE id BETWEEN 100 AND 200`);
     await client.ok(`INSERT INTO ${ns}.notes VALUES (5001, 'r1', 'hot', 5001), (5002, 'r1', 'hot, then dead', 5002)`);
@@ -102,7 +102,7 @@ async function spoil(ns: string, root: Client, users: Client[]): Promise<void> {
     ALTER TABLE ${ns}.grown ADD COLUMN later INT; DROP INDEX ${ns}.notes_body`);
 }
 
-// Constraints and indexes are there and know the rows.
+// Checks that the constraints and indexes exist and cover the restored rows.
 async function works(ns: string, client: Client): Promise<void> {
   await client.fail(`INSERT INTO ${ns}.notes VALUES (30, 'r2', 'again', 90001)`, undefined, /already exists/);
   await client.fail(`INSERT INTO ${ns}.notes VALUES (90001, 'r2', 'again', 30)`, undefined, /notes_code_key/);
@@ -116,7 +116,8 @@ async function works(ns: string, client: Client): Promise<void> {
     'what is written now comes after what was restored');
 }
 
-// Nothing is left of what was replaced, interrupted or cancelled, and all that is there fits together.
+// Waits for all jobs, stops the server, and verifies with --check that the data directory is consistent and has no
+// leftovers from replaced tables or from interrupted or canceled jobs.
 async function close(server: Server): Promise<void> {
   await eventually(
     async () => assert.equal(
@@ -149,7 +150,7 @@ describe('round trips', { concurrency: false }, () => {
     await close(server);
   });
 
-  test('a namespace, into the server that serves it', async () => {
+  test('a namespace is restored on the running server that backed it up', async () => {
     await root.all("CREATE NAMESPACE beside; CREATE TABLE beside.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
       "INSERT INTO beside.t VALUES (1)");
     const job = await run(root, "BACKUP DATABASE app TO 'backups/app'");
@@ -171,7 +172,7 @@ describe('round trips', { concurrency: false }, () => {
     await works('app', users[1]!);
   });
 
-  test('into a fresh server with other shards', async () => {
+  test('a namespace is restored on a new server with a different number of shards', async () => {
     const fresh = await Server.start({ config: { 'storage.user_shards': 3 } });
     try {
       const other = fresh.root();
@@ -186,7 +187,7 @@ describe('round trips', { concurrency: false }, () => {
     }
   });
 
-  test('the whole database, with its users', async () => {
+  test('the whole database is restored with its users', async () => {
     await run(root, "RESTORE DATABASE app FROM 'backups/app'");
     await server.createUser('eve');
     const dba = await server.createUser('admin', 'dba');
@@ -196,7 +197,7 @@ describe('round trips', { concurrency: false }, () => {
       "CREATE TABLE since.t (id INT) WITH (TYPE = 'SHARED')");
     const late = await server.createUser('late');
     await run(dba, "RESTORE DATABASE FROM 'backups/all'");
-    users[1] = await server.login('bob'); // had another password meanwhile
+    users[1] = await server.login('bob'); // bob's password was changed after the backup
     assert.deepEqual(await picture('app', [root, ...users]), first);
     assert.equal(await (await server.login('eve')).value('SELECT 1'), '1');
     assert.equal(await late.value('SELECT 1'), '1', 'users made since then stay');
@@ -215,17 +216,18 @@ describe('round trips', { concurrency: false }, () => {
     }
   });
 
-  test('one namespace out of all of them, and again at once', async () => {
+  test('one namespace is restored from a full backup, and from a backup that has just started', async () => {
     await root.message('DROP NAMESPACE app');
     await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace 'nowhere'/);
     await run(root, "RESTORE DATABASE app FROM 'backups/all'");
     assert.deepEqual(await picture('app', [root, ...users]), first);
-    await root.all("BACKUP DATABASE app TO 'backups/next'; DROP NAMESPACE app"); // its moment has passed
-    await run(root, "RESTORE DATABASE app FROM 'backups/next'"); // waits until it is written
+    // the backup's snapshot is taken before the DROP
+    await root.all("BACKUP DATABASE app TO 'backups/next'; DROP NAMESPACE app");
+    await run(root, "RESTORE DATABASE app FROM 'backups/next'"); // the restore waits until the backup has been written
     assert.deepEqual(await picture('app', [root, ...users]), first);
   });
 
-  test('who was erased since stays away', async () => {
+  test('a user who was erased after the backup is not restored', async () => {
     const gone = await server.createUser('gone');
     await gone.ok("INSERT INTO app.plain (v) VALUES ('forget me')");
     await run(root, "BACKUP DATABASE TO 'backups/gone'");
@@ -238,7 +240,7 @@ describe('round trips', { concurrency: false }, () => {
     assert.deepEqual(await picture('app', [root, ...users]), first);
   });
 
-  test('with the storage that a table is in', async () => {
+  test('a restore recreates the dropped storage of a table', async () => {
     const folder = makeTempDir();
     await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${folder}'; CREATE NAMESPACE up;
       CREATE TABLE up.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'attic');
@@ -256,7 +258,7 @@ describe('round trips', { concurrency: false }, () => {
     assert.deepEqual(await picture('app', [root, ...users]), first, 'a backup of one namespace replaces no other');
   });
 
-  test('who follows a table gets all rows anew', async () => {
+  test('a subscription that resumes after a restore is resynchronized', async () => {
     const ann = users[0]!;
     await run(root, "BACKUP DATABASE app TO 'backups/live'");
     await ann.ok('INSERT INTO app.plain (n) VALUES (1)');
@@ -270,9 +272,9 @@ describe('round trips', { concurrency: false }, () => {
   });
 });
 
-// Every transaction moves an amount: between users, between tables, between rows that are archived and rows that are
-// not.
-test('a backup is of one moment, whatever is written meanwhile', { timeout: 120_000 }, async () => {
+// Every transaction transfers an amount between a SHARED table and a USER table, whose rows can be hot or archived. The
+// total must be the same in every backup.
+test('a backup is a consistent snapshot despite concurrent writes', { timeout: 120_000 }, async () => {
   const server = await Server.start({ config: { 'execution.writers': 2 } });
   const random = seeded('backup');
   try {
@@ -323,7 +325,7 @@ test('a backup is of one moment, whatever is written meanwhile', { timeout: 120_
   }
 });
 
-describe('refused', { concurrency: false }, () => {
+describe('failures', { concurrency: false }, () => {
   let server: Server;
   let root: Client;
   before(async () => {
@@ -381,7 +383,7 @@ describe('refused', { concurrency: false }, () => {
     await service.fail("RESTORE DATABASE FROM 'good'", 'PERMISSION_DENIED', /restore operations/);
   });
 
-  test('damaged backups, before anything changes', async () => {
+  test('a corrupt backup is rejected before anything changes', async () => {
     const files = readdirSync(join(server.dir, 'good/data')).sort();
     const bad = (name: string): string => {
       cpSync(join(server.dir, 'good'), join(server.dir, name), { recursive: true });
@@ -408,7 +410,7 @@ describe('refused', { concurrency: false }, () => {
     await unchanged();
   });
 
-  test('a backup of what is damaged', async () => {
+  test('a backup fails if an archived file is corrupt', async () => {
     const file = (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as
       string[]).find((f) => f.endsWith('.parquet'))!;
     const path = join(server.dataDir, 'storage', file);
@@ -422,7 +424,7 @@ describe('refused', { concurrency: false }, () => {
     await run(root, "BACKUP DATABASE TO 'damaged'");
   });
 
-  test('a full disk', { skip: withoutSmallDisks() }, async () => {
+  test('a backup to a full disk fails and leaves no files', { skip: withoutSmallDisks() }, async () => {
     const small = new SmallDisk(64 / 1024, join(server.dir, 'small'));
     try {
       await failing(root, "BACKUP DATABASE TO 'small/b'", /No space left on device/);
@@ -433,7 +435,7 @@ describe('refused', { concurrency: false }, () => {
     }
   });
 
-  test('jobs that are cancelled leave nothing', async () => {
+  test('canceled backup and restore jobs leave nothing behind', async () => {
     for (let i = 0; i < 10; i++) {
       for (const sql of [`BACKUP DATABASE TO 'cancelled${i}'`, "RESTORE DATABASE r FROM 'good'"]) {
         const id = await start(root, sql);
@@ -453,7 +455,7 @@ describe('refused', { concurrency: false }, () => {
   });
 });
 
-test('a server that is killed in the middle finishes at its next start', { timeout: 180_000 }, async () => {
+test('backups and restores resume after the server is killed', { timeout: 180_000 }, async () => {
   const server = await Server.start();
   const random = seeded('backup kill');
   try {
@@ -475,7 +477,7 @@ test('a server that is killed in the middle finishes at its next start', { timeo
     let interrupted = 0;
     for (let i = 0; i < scaled(2) || (interrupted === 0 && i < 10); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);
-      await sleep(interrupted === 0 ? 0 : random.int(backupMs)); // at once, until one has been interrupted
+      await sleep(interrupted === 0 ? 0 : random.int(backupMs)); // no delay until a backup has been interrupted
       await server.kill();
       interrupted += existsSync(join(server.dir, `b${i}/backup.json`)) ? 0 : 1;
       await server.start();

@@ -1,4 +1,5 @@
-// RESTORE .. TO TIMESTAMP: random writes, and the state of random moments is there again.
+// Tests RESTORE ... TO TIMESTAMP: after random writes, restoring to a random timestamp must reproduce the state at that
+// time.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -11,9 +12,9 @@ import { eventually, scaled, seeded } from './lib/random.js';
 import { Server, serverBinary } from './lib/server.js';
 
 
-describe('a backup with its log', { concurrency: false }, () => {
+describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   const random = seeded('backup_moment');
-  const clients: Client[] = []; // root, then users
+  const clients: Client[] = []; // root first, followed by the ordinary users
   let server: Server;
   let root: Client;
   before(async () => {
@@ -49,7 +50,7 @@ describe('a backup with its log', { concurrency: false }, () => {
       root, jobOf(await root.message(`RESTORE ${what} FROM '${from}' TO TIMESTAMP '${moment}'`))!);
     assert.equal(job.status, 'completed', JSON.stringify(job) + server.log());
   }
-  // Of one user, whose rows alone come back, as new ones.
+  // Extracts one user's rows from a state. Omits _seq, because restoring a single user writes the rows as new versions.
   const part = (all: string, user: string) =>
     all.slice(all.indexOf(`m.u of ${user}`)).split('\nm.')[0]!.replace(/"_seq":"\d+"/g, '');
   const newest = () => eventually(async () => {
@@ -91,7 +92,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     ])();
   }
 
-  test('has the state of every moment', async () => {
+  test('can restore the state at any timestamp', async () => {
     for (let i = 0; i < 30; i++) {
       await change();
     }
@@ -139,7 +140,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     return run.stdout + run.stderr;
   };
 
-  test('has all of its log after a stop', async () => {
+  test('has a complete log after a clean shutdown', async () => {
     const folder = dirname(await another());
     await change();
     const changed = Date.now();
@@ -150,7 +151,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     await server.start();
   });
 
-  test('has a commit that is larger than what it reads at once', async () => {
+  test('restores a commit that is larger than the read buffer', async () => {
     const from = await another();
     const sums = () => root.rows('SELECT count(*), sum(length(word)), min(word) = max(word) FROM m.large');
     await root.all(`CREATE SHARED TABLE m.large (id INT PRIMARY KEY, word TEXT);
@@ -162,7 +163,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     await root.message('DROP TABLE m.large');
   });
 
-  test('has the files of its rows', async () => {
+  test('restores the files of FILE columns', async () => {
     const ann = clients[1]!;
     await root.message("CREATE TABLE m.f (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER')");
     const put = (id: number, text: string) =>
@@ -194,7 +195,8 @@ describe('a backup with its log', { concurrency: false }, () => {
     assert.deepEqual(await texts(), ['in the backup', 'in the log']);
     assert.match(JSON.stringify(await root.rows("SELECT * FROM system.topics")), /m\.news.*m\.s/);
   });
-  // As when a file was written, but the server got an error: what it has comes again in the next one.
+  // Duplicates commits in the log. This happens when a log file was written but the server received an error, so that
+  // the next file repeats its contents.
   function repeatLogFile(folder: string): void {
     const files = readdirSync(folder).filter((name) => name.endsWith('.log')).sort();
     assert.ok(files.length > 1 && readFileSync(join(folder, files[0]!)).length > 0, files.join());
@@ -204,7 +206,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     files.slice(1, -1).forEach((name) => rmSync(join(folder, name)));
   }
 
-  test('says what it cannot do', async () => {
+  test('reports why a restore is not possible', async () => {
     const from = await newest();
     const failed = async (sql: string): Promise<string> => {
       const job = await ended(root, jobOf(await root.message(sql))!);

@@ -1,4 +1,4 @@
-// Backups that are made by themselves: regular times are tested in tests/unit/engine/test_backup_schedule.c.
+// Tests scheduled backups. The calculation of run times is tested in tests/unit/engine/test_backup_schedule.c.
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ describe('backup schedules', { concurrency: false }, () => {
     assert.equal(job.status, 'completed', JSON.stringify(job));
   };
 
-  test('one runs, keeps the newest, and survives a crash', async () => {
+  test('a schedule runs, retains the newest backups, and survives a crash', async () => {
     await root.message("CREATE BACKUP SCHEDULE often FOR DATABASE s TO 'all/often' EVERY '1 second' KEEP 2");
     const first = await eventually(async () => {
       const row = await schedule('often');
@@ -58,7 +58,7 @@ describe('backup schedules', { concurrency: false }, () => {
     assert.deepEqual(jobs, [['0']]);
   });
 
-  test('what goes wrong is told, and tried again', async () => {
+  test('a failed backup is reported and retried', async () => {
     await root.message("CREATE BACKUP SCHEDULE fails TO 'full' EVERY '1 day'");
     await eventually(async () => assert.ok((await schedule('fails')).last_success_at));
     writeFileSync(join(server.dir, 'file'), 'x');
@@ -83,7 +83,7 @@ describe('backup schedules', { concurrency: false }, () => {
     assert.equal(readdirSync(join(folder, 'b')).length, 2);
   });
 
-  test('another server gets it back paused', async () => {
+  test('schedules that are restored on another server are paused', async () => {
     await root.message("CREATE BACKUP SCHEDULE nightly TO 'n' EVERY '1 day' AT '03:00' KEEP 7");
     assert.equal((await ended(root, jobOf(await root.message("BACKUP DATABASE TO 'whole'"))!)).status, 'completed');
     const fresh = await Server.start();
@@ -100,7 +100,7 @@ describe('backup schedules', { concurrency: false }, () => {
     assert.equal((await schedule('nightly')).status, 'active', 'the server that made it goes on');
   });
 
-  test('what is refused', async () => {
+  test('invalid schedule statements are rejected', async () => {
     for (const [rest, why] of [
       ["TO 'x' EVERY '1 month'", /differ in length/],
       ["TO 'x' EVERY '0 days'", /from '1 second' to '366 days'/],

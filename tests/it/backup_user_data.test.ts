@@ -1,4 +1,5 @@
-// Backups contain history, durable streams, tokens of agents and the call log. BACKUP USER covers one tenant.
+// Tests that backups contain history, durable streams, agent tokens and the call log, and that BACKUP USER covers a
+// single tenant.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -85,7 +86,7 @@ before(async () => {
 });
 after(() => Promise.all([first.stop(), second.stop()]));
 
-/** Checks that the agent's token works, and that its deletion can be undone with the row of the cascade. */
+/** Checks that the agent's token works and that its DELETE can be undone, including the row deleted by cascade. */
 async function undoTidying(server: Server, name: string): Promise<void> {
   const user = await server.login(name);
   assert.deepEqual(await user.rows("UNDO ALL BY TOKEN 'assistant'").then((rows) => rows.map((r) => [r[0], r[2]])),
@@ -94,7 +95,7 @@ async function undoTidying(server: Server, name: string): Promise<void> {
   assert.deepEqual(await agent.rows('SELECT body FROM app.notes WHERE id = 1'), [[`of ${name}`]]);
 }
 
-test('a tenant moves to another server without any data of others', async () => {
+test("a tenant can be moved to another server without other users' data", async () => {
   const verified = spawnSync(serverBinary, ['--verify-backup', join(backups, 'acme')], { encoding: 'utf8' }).stdout;
   assert.match(verified, /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 token\(s\)/);
   assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);
@@ -105,7 +106,7 @@ test('a tenant moves to another server without any data of others', async () => 
   await undoTidying(second, 'acme-2');
 });
 
-test('a tenant does not move to a table that lacks one of its columns', async (t) => {
+test('restoring a tenant fails if the target table lacks one of its columns', async (t) => {
   const fresh = await Server.start();
   t.after(() => fresh.stop());
   const restore = `RESTORE USER 'acme-%' FROM '${backups}/acme'`;
@@ -129,7 +130,7 @@ test('a restore that resumes after a crash does not repeat the users that it has
   env.KALAMDB_FAULT = '';
 });
 
-test('restoring an administrator ends the setup of a new server', async (t) => {
+test('restoring an administrator completes the setup of a new server', async (t) => {
   const fresh = await Server.start({ config: { 'auth.root_password': '' } });
   t.after(() => fresh.stop());
   const needsSetup = async () =>
@@ -141,7 +142,7 @@ test('restoring an administrator ends the setup of a new server', async (t) => {
   assert.equal(await needsSetup(), false);
 });
 
-test('a restore on another server brings back all of a user', async () => {
+test("a restore on another server recovers all of a user's data", async () => {
   await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.deepEqual(await stateOf(second, 'other'), backedUp.get('other'));
   const other = await second.login('other');
@@ -161,7 +162,7 @@ test('a restore on the same server resets history and streams, and keeps later c
   await undoTidying(first, 'other');
 });
 
-test('restoring a tenant changes nothing of other users', async () => {
+test('restoring a tenant does not affect other users', async () => {
   const users = await Promise.all(USERS.map((name) => first.login(name)));
   const ofOthers = async () =>
     [await stateOf(first, 'other'), await first.root().rows('SELECT * FROM app.board ORDER BY id')];
@@ -185,7 +186,7 @@ test('restoring a tenant changes nothing of other users', async () => {
   }
 });
 
-test('a restore to a moment replays history, streams, calls and tokens', async () => {
+test('a point-in-time restore replays history, streams, calls and tokens', async () => {
   const root = first.root();
   await root.ok(`CREATE BACKUP SCHEDULE logged TO '${backups}' EVERY '1 day' WITH LOG`);
   const path = await eventually(async () => {
@@ -200,7 +201,7 @@ test('a restore to a moment replays history, streams, calls and tokens', async (
   const [state, moment] = [await stateOf(first, 'late'), await root.value('SELECT now()::TEXT')];
   await agent.write("UPDATE app.notes SET body = 'too late' WHERE id = 1");
   await streamsOf(first, late).append('answer', 'too late');
-  await first.stop(); // completes the log
+  await first.stop(); // a clean shutdown writes the rest of the backup's log
   await run(second, `RESTORE DATABASE FROM '${path}' TO TIMESTAMP '${moment}'`);
   assert.deepEqual(await stateOf(second, 'late'), state);
 });

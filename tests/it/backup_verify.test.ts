@@ -1,4 +1,4 @@
-// kalamdb-server --verify-backup: says what is in a backup, and whether it can be restored.
+// Tests kalamdb-server --verify-backup, which lists the contents of a backup and checks that it can be restored.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -12,7 +12,7 @@ function verify(path: string, cwd = '/'): { code: number | null; out: string[]; 
   return { code: status, out: stdout.trimEnd().split('\n'), err: stderr };
 }
 
-test('--verify-backup', async () => {
+test('--verify-backup lists the contents of a backup and detects corrupt or missing files', async () => {
   const server = await Server.start();
   const root = server.root();
   const ann = await server.createUser('ann');

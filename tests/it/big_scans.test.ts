@@ -1,5 +1,5 @@
-// Long scans of a partition in memory read columns as vectors. They answer what a server answers that keeps nothing in
-// memory: while rows change, after the table has changed, and behind policies.
+// Tests long scans of a cached partition, which read columns as vectors. The results must match those of a server
+// without a partition cache while rows change, after schema changes, and with policies.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -11,7 +11,7 @@ const ROWS = 3500;
 let servers: Server[];
 let roots: Client[];
 
-// By column: what it is made of, and values to compare it with.
+// For each column: its type, the expression that generates its values, and the values to compare it with.
 const columns: Record<string, [type: string, of: string, ...values: string[]]> = {
   s: ['SMALLINT', 'i % 7 - 3', '0', '-3', '2', '1.5', '70000'],
   n: ['INT', 'i * 7919 % 1000', '500', '7', "'998'", '499.5', '1e2', 'NULL'],
@@ -83,7 +83,7 @@ async function compare(clients: Client[], n: number): Promise<void> {
   }
 }
 
-test('columns are kept, within the memory of partitions', async () => {
+test('column vectors are cached and counted in the memory of the partition cache', async () => {
   await eventually(async () => {
     await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
     assert.ok(await bytesInMemory() > ROWS * 100);
@@ -97,7 +97,7 @@ test('columns are kept, within the memory of partitions', async () => {
   assert.ok(await bytesInMemory() < kept + ROWS * 8, 'DuckDB reads the same ones');
 });
 
-test('while rows come, change and go', async () => {
+test('scan results are correct while rows are inserted, updated and deleted', async () => {
   for (let round = 0; round < 3; round++) {
     await compare(roots, 30);
     await onBoth(insert(ROWS + 1 + round * 400, ROWS + (round + 1) * 400));
@@ -106,7 +106,7 @@ test('while rows come, change and go', async () => {
   }
 });
 
-test('after the table has changed', async () => {
+test('scan results are correct after schema changes', async () => {
   await onBoth('ALTER TABLE b.t DROP COLUMN s');
   await onBoth('ALTER TABLE b.t ADD COLUMN s SMALLINT DEFAULT 2');
   await compare(roots, 15);
@@ -114,7 +114,7 @@ test('after the table has changed', async () => {
   await compare(roots, 15);
 });
 
-test('behind policies', async () => {
+test('scan results are correct with row-level security policies', async () => {
   const users = await Promise.all(servers.map((s) => s.createUser('u1')));
   await onBoth('ALTER TABLE b.t ENABLE ROW LEVEL SECURITY');
   await onBoth('CREATE POLICY own ON b.t FOR SELECT USING (owner = CURRENT_USER)');

@@ -1,6 +1,8 @@
-// Every stage of a statement has a budget: binding, planning in DuckDB, execution on a loop or a writer, and output.
+// Tests that every stage of a statement has a budget: binding, planning in DuckDB, execution on an event loop or a
+// writer thread, and output.
 //
-// Where a test asks which thread did the work, it compares the threads' CPU times, which do not depend on the load.
+// To determine which thread did the work, the tests compare the threads' CPU times, which do not depend on machine
+// load.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
@@ -30,8 +32,8 @@ const nested = (n: number, form: string, core: string): string =>
   n === 0 ? core : form.split('@').join(nested(n - 1, form, core));
 const connect = () => Wire.connect(server, { user: 'hostile', password: PASSWORD });
 
-// Checks that loops and writers do less of the work of `action` than the query pool. Sanitizer builds have larger
-// budgets, so for them it only runs the action.
+// Checks that the query pool does more of the work of `action` than the event loops and writer threads. Sanitizer
+// builds have larger budgets, so there the action only runs.
 async function assertInPool(action: () => Promise<unknown>): Promise<void> {
   const measure = () => [server.threadCpuNs('loop') + server.threadCpuNs('writer'), server.threadCpuNs('query'),
     server.cpuMs() * 1e6];
@@ -43,7 +45,7 @@ async function assertInPool(action: () => Promise<unknown>): Promise<void> {
 
 describe('the expanded size of a query', () => {
   const tooLarge = /query is too large: it expands to more than 1000000 nodes/;
-  const source = 'SELECT a FROM big.small GROUP BY ROLLUP (a)'; // only DuckDB can run it
+  const source = 'SELECT a FROM big.small GROUP BY ROLLUP (a)'; // only DuckDB can run this query
   const stars = nested(30, 'SELECT *, * FROM (@) s', source);
   const queries = {
     stars,
@@ -83,7 +85,7 @@ describe('the expanded size of a query', () => {
 });
 
 describe("DuckDB's planner", () => {
-  // The size is within the limit, but planning takes very long. PREPARE executes nothing.
+  // This statement is within the size limit, but takes very long to plan. PREPARE plans it without executing it.
   const subquery = nested(10, '(SELECT max(@) FROM big.small)', 'a');
   const slow = `PREPARE p AS SELECT a FROM big.small WHERE ${subquery} > 0 GROUP BY CUBE (a)`;
 
@@ -101,7 +103,7 @@ describe("DuckDB's planner", () => {
     wire.close();
   });
 
-  test('stops when the statement is cancelled', async () => {
+  test('stops when the statement is canceled', async () => {
     const wire = await connect();
     const start = server.cpuMs() * 1e6;
     const result = assert.rejects(wire.rows(slow), /user request/);
@@ -113,7 +115,7 @@ describe("DuckDB's planner", () => {
 });
 
 describe('binding', () => {
-  // The condition is bound once for each table. Each text differs, so that no cache has its plan.
+  // The condition is bound once per table. Every statement's text is unique, so that its plan is never cached.
   let serial = 0;
   const costly = () =>
     `SELECT count(*) AS n${serial++} FROM big.keys, ${list(200, (i) => `big.t t${i}`)} ` +
@@ -122,7 +124,7 @@ describe('binding', () => {
     `SELECT ${list(600, (i) => `a + ${i}`)}, ${serial++} AS n${serial} FROM big.small ` +
     `GROUP BY ${list(600, (i) => `a + ${601 - i}`)} LIMIT 0`;
 
-  test('moves to the pool when it exceeds the budget of the loop', async () => {
+  test('moves to the query pool when it exceeds the budget of the event loop', async () => {
     await assertInPool(() => user.fail(costly(), undefined, /"nothing" does not exist/));
     const wire = await connect();
     await assertInPool(async () => assert.match((await wire.ask(parse(costly()), sync)).join(), /42703/));
@@ -131,7 +133,7 @@ describe('binding', () => {
     wire.close();
   });
 
-  test('moves to the pool when the catalog has changed', async () => {
+  test('moves to the query pool when the catalog has changed', async () => {
     const root = server.root();
     const change = () => `CREATE NAMESPACE n${serial++}`;
     const large = () => `SELECT ${serial++} IN (${list(8000, () => '0')}) AS n${serial}`;
@@ -151,7 +153,7 @@ describe('binding', () => {
     wire.close();
   });
 
-  test('of a subscription is rejected when it would hold the loop', async () => {
+  test('of a subscription is rejected if it would block the event loop', async () => {
     const socket = await Socket.open(user);
     const first = new Promise<Message>((done) => (socket.onMessage = done));
     socket.subscribe('s', `SELECT 1 FROM ${list(250, (i) => `big.t t${i}`)} WHERE t1.a IN (${list(9000, () => '1')})`);
@@ -185,7 +187,7 @@ describe('execution', () => {
       const sql = (copies: number) => form.replace('@', list(copies, () => 'b'));
       const row = (await user.all(sql(15))).find((result) => result.rows)!.rows![0];
       assert.deepEqual(row.map((b) => (b as string).length), Array(15).fill(100_000));
-      // A result that is too large is not sent, which would be work for the loop.
+      // Use a result that is too large to be sent, because sending it would be work for the event loop.
       await assertInPool(() => user.fail(sql(170), undefined, /max_result_bytes|user_memory_bytes/));
     });
   }

@@ -1,4 +1,4 @@
-// The log of agents' calls, and the budgets of their tokens.
+// Tests the agent call log (system.calls) and the read and write budgets of agent tokens.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -16,7 +16,7 @@ import { unzip } from './lib/zip.js';
 const TABLES = `CREATE TABLE notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
   CREATE TABLE tags (id INT PRIMARY KEY, note INT REFERENCES notes (id) ON DELETE CASCADE) WITH (TYPE = 'USER')`;
 
-/** The text of a tool's error, or undefined. */
+/** Calls a tool. Returns its error text, or undefined on success. */
 async function call(at: Server, token: string, name: string, args: Row): Promise<string | undefined> {
   const { isError, text, structured } = await new Agent(() => at.url, token).call(name, args);
   assert.doesNotMatch(isError ? text + JSON.stringify(structured) : '', /secret/, 'an error with rows');
@@ -42,7 +42,7 @@ describe('one server', () => {
   });
   after(() => server.stop());
 
-  test('each call is a row for its owner alone, also after a crash and in an export', async () => {
+  test('each call is logged for its owner only, survives a crash, and is included in an export', async () => {
     const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
     const token = await tokenOf(ann);
     assert.equal(await write(server, token, insert(1, 3)), undefined);
@@ -68,7 +68,7 @@ describe('one server', () => {
     assert.deepEqual(lines.map((l) => JSON.parse(l).tool), rows.map((r) => r.tool));
   });
 
-  test('a call is in the log before it runs, and goes with its user', async () => {
+  test('a call is logged before it runs, and the log is erased with its user', async () => {
     const cat = await server.createUser('cat');
     const token = await tokenOf(cat);
     const sql = 'SELECT * FROM notes';
@@ -81,7 +81,7 @@ describe('one server', () => {
     assert.equal(await count(again, 'system.calls'), 0);
   });
 
-  test('a write over the budget fails as a whole, cascades included, and says what to do', async () => {
+  test('a write that exceeds the budget, cascades included, fails atomically with advice', async () => {
     const dan = await server.createUser('dan');
     const token = await tokenOf(dan, 'MAX_WRITES = 10');
     await dan.all(`${insert(100, 1)}; INSERT INTO tags SELECT n, 100 FROM generate_series(1, 10) AS g (n)`);
@@ -111,7 +111,7 @@ describe('one server', () => {
     assert.equal(await count(dan, 'typing'), 2);
   });
 
-  test('parallel calls use the budgets to the last row, and no further', async () => {
+  test('concurrent calls can use up the budgets exactly, but cannot exceed them', async () => {
     const eve = await server.createUser('eve');
     const token = await tokenOf(eve, 'MAX_WRITES = 30, MAX_READS = 50');
     const many = async (one: (i: number) => Promise<string | undefined>) =>
@@ -130,7 +130,7 @@ describe('one server', () => {
     assert.equal(await query(server, token, 'SELECT * FROM notes LIMIT 50'), undefined);
   });
 
-  test('a full log refuses calls for a day, then says what it has dropped; 30 days end all', async () => {
+  test('a full log rejects calls for a day, then drops its oldest; calls expire after 30 days', async () => {
     const fay = await server.createUser('fay');
     const token = await tokenOf(fay);
     const flood = () => query(server, token, `SELECT 1 -- ${'x'.repeat(8000)}`);
@@ -157,15 +157,15 @@ describe('one server', () => {
     assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     await eventually(async () => {
       clock.set(30 * 24 + 2);
-      await server.restart(); // Each attempt needs a new sweep, because a late one sees the earlier time.
-      await sleep(1200); // the sweep runs a second after the start, and has to see that time
-      clock.set(27); // rows that were only hidden would be back
+      await server.restart(); // Each attempt needs a new sweep, because a delayed one sees the earlier time.
+      await sleep(1200); // the sweep runs one second after startup and must see the advanced clock
+      clock.set(27); // rows that were only hidden, not deleted, would reappear now
       assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     }, 30_000);
   });
 });
 
-test('a cluster has one log and one budget, and a code works once at any server', async () => {
+test('all nodes share one call log and one budget, and an authorization code is single-use', async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   const [one, two] = nodes.filter((n) => n !== leader) as [Server, Server];

@@ -1,10 +1,11 @@
-// A statement ends when its client goes away, and when its time is over: whatever it was doing, soon, and as if it had
-// never begun.
+// Tests that a statement is canceled when its client disconnects or its timeout expires. It must stop promptly at any
+// stage and have no effect.
 //
-// Every kind of long work runs in both ways. That it really stops shows in three things: the process no longer uses the
-// processor, the only query thread and the writer serve others at once, and nothing of the statement is there.
+// Every kind of long-running work is tested with both causes. Three checks show that it has stopped: the process no
+// longer uses CPU, the single query thread and the writer thread serve other requests immediately, and none of the
+// statement's writes are visible.
 //
-// Runs alone: it measures how soon work ends.
+// Runs alone: it measures how quickly work stops.
 import assert from 'node:assert/strict';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
@@ -48,7 +49,7 @@ after(async () => {
 async function isCalm(what: string): Promise<void> {
   await eventually(async () => {
     const begin = server.cpuMs();
-    await sleep(200); // what is measured
+    await sleep(200); // the measurement interval
     assert.ok(server.cpuMs() - begin < 80, `${what}: still ${server.cpuMs() - begin} ms of processor time in 200 ms`);
   }, 6000);
 }
@@ -117,10 +118,11 @@ const works: [name: string, sql: string][] = [
   ['transaction that only reads', `BEGIN READ ONLY; SELECT COUNT(*) FROM c.t; SELECT COUNT(*) ${endless}; COMMIT`],
 ];
 
-// As before, and everybody is served.
+// Checks that the data is unchanged, no transaction is open, and other statements run without delay.
 async function nothingIsLeft(what: string): Promise<void> {
   const begin = Date.now();
-  assert.equal(await root.value('SELECT COUNT(*) FROM c.t a JOIN c.into_me b ON a.id = b.id'), '0', what); // DuckDB
+  // runs in DuckDB
+  assert.equal(await root.value('SELECT COUNT(*) FROM c.t a JOIN c.into_me b ON a.id = b.id'), '0', what);
   assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(n) FROM c.t'), [[String(rows), '0']], what);
   assert.deepEqual(await root.rows('SELECT id FROM c.into_me'), [['0']], what);
   assert.equal(await root.value('SELECT COUNT(*) FROM c.big WHERE n <> 0'), '0', what);
@@ -135,7 +137,7 @@ function request(sql: string): string {
   return `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
     `${root.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`;
 }
-// Sends it, leaves after ms; how many bytes of an answer came until then.
+// Sends a statement and disconnects after `ms` milliseconds. Returns the number of response bytes received by then.
 async function leave(sql: string, ms: number, how: 'end' | 'reset' = 'end'): Promise<number> {
   return await new Promise((done, fail) => {
     let bytes = 0;
@@ -160,7 +162,7 @@ describe('KILL QUERY', { concurrency: false }, () => {
     String((await root.rows(`SELECT state FROM system.queries WHERE query_id = '${id}'`))[0]?.[0]);
   const list = (client: Client) =>
     client.objects("SELECT query_id, user_id, sql, state FROM system.queries WHERE query_id LIKE 'mine%' ORDER BY 1");
-  test('ends what runs and what waits, for its user and for admins', { timeout: 60_000 }, async () => {
+  test('cancels running and waiting queries, as their user or an admin', { timeout: 60_000 }, async () => {
     const ann = await server.createUser('ann');
     const ben = await server.createUser('ben');
     const forever = 'SELECT SUM(i % 7) FROM generate_series(1, 1000000000000) g(i)';
@@ -181,8 +183,8 @@ describe('KILL QUERY', { concurrency: false }, () => {
   });
 });
 
-describe('cancelling', { concurrency: false }, () => {
-  // Both causes end a statement through the same checks, so `make test` tries one of them for each kind of work.
+describe('cancellation', { concurrency: false }, () => {
+  // Both causes cancel a statement through the same checks, so `make test` tries only one of them for each workload.
   for (const [i, [name, sql]] of works.entries()) {
     const [testLeaving, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
     testLeaving(`the client leaves: ${name}`, { timeout: 60_000 }, async () => {
@@ -205,7 +207,7 @@ describe('cancelling', { concurrency: false }, () => {
     });
   }
 
-  test('the time of a transaction that writes', { timeout: 60_000 }, async () => {
+  test('a write transaction is aborted at the transaction timeout', { timeout: 60_000 }, async () => {
     const short =
       await Server.start({ config: { 'execution.transaction_timeout_ms': 500, 'execution.query_threads': 1 } });
     try {
@@ -216,7 +218,7 @@ describe('cancelling', { concurrency: false }, () => {
       const begin = Date.now();
       await r.fail(`BEGIN; INSERT INTO c.t VALUES (1, 1); ${cross}; COMMIT`, 'SQL_EXECUTION_ERROR', /time/);
       assert.ok(Date.now() - begin < 5000);
-      // many short statements count together
+      // The run times of many short statements add up.
       const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 300) g(x) WHERE x = 1`;
       await r.fail(`BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
         'SQL_EXECUTION_ERROR', /time/);
@@ -226,11 +228,11 @@ describe('cancelling', { concurrency: false }, () => {
     }
   });
 
-  longTest('CREATE INDEX', { timeout: 120_000 }, async () => {
+  longTest('CREATE INDEX is canceled by a disconnect or a timeout', { timeout: 120_000 }, async () => {
     for (const unique of ['', 'UNIQUE ']) {
       const bytes = await leave(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
       await isCalm('CREATE INDEX');
-      if (bytes === 0) { // dropped again
+      if (bytes === 0) { // the canceled index is dropped
         await eventually(async () => assert.deepEqual(
           await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []));
       } else {
@@ -250,9 +252,9 @@ describe('cancelling', { concurrency: false }, () => {
     await root.ok('DROP INDEX c.of_big');
   });
 
-  test('waiting requests of clients that left do not run', { timeout: 60_000 }, async () => {
+  test('queued requests do not run after their clients disconnect', { timeout: 60_000 }, async () => {
     const holder = leave(`SELECT COUNT(*) ${endless}`, 1200);
-    await sleep(100); // it has a thread by then, or leaves while it waits as they do
+    await sleep(100); // by then the first request has the query thread, or is queued like the others
     const waiting = Array.from({ length: 30 },
       (_, i) =>
         leave(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));
@@ -261,7 +263,7 @@ describe('cancelling', { concurrency: false }, () => {
     await nothingIsLeft('thirty that waited');
   });
 
-  test('many leave at once, the rest is answered', { timeout: 120_000 }, async () => {
+  test('other clients are served while many clients disconnect at once', { timeout: 120_000 }, async () => {
     let stop = false;
     let answered = 0;
     const others = Array.from({ length: 3 }, async (_, k) => {

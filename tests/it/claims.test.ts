@@ -1,4 +1,4 @@
-// What auth.jwt() says, on every way on which a statement comes, at a server of a cluster that does not lead.
+// Tests the claims that auth.jwt() returns on a follower, for every method of submitting a statement.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -37,7 +37,7 @@ const claimsOf = async (who: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON.pa
 const ofAnn = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
 
 test('a token, a password and EXECUTE AS USER have the same claims', async () => {
-  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [ofAnn, ofAnn]); // the second from the cache
+  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [ofAnn, ofAnn]); // the second call is cached
   assert.equal((await claimsOf(bot)).role, 'service_role');
   assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', is_anonymous: false });
   assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), ofAnn);
@@ -49,7 +49,7 @@ test('a token, a password and EXECUTE AS USER have the same claims', async () =>
   }
 });
 
-test('policies see them in writes, open transactions, COPY and uploads', async () => {
+test('policies see the claims in writes, open transactions, COPY and uploads', async () => {
   const insert = (id: number) => `INSERT INTO c.signed (id, email) VALUES (${id}, '${email}')`;
   await ann.ok(insert(1));
   await ann.fail("INSERT INTO c.signed (id, email) VALUES (9, 'bot@example.org')", undefined, /polic/);
@@ -61,7 +61,7 @@ test('policies see them in writes, open transactions, COPY and uploads', async (
   assert.deepEqual(await ann.rows('SELECT id FROM c.signed ORDER BY id'), [[1], [2], [3], [4]]);
 });
 
-test('live queries have them, and follow the account', async () => {
+test('live queries see the claims, and are resynchronized when the account changes', async () => {
   const where = "FROM c.kinds WHERE anonymous = auth.jwt() ->> 'is_anonymous'";
   const queries = { matched: `SELECT anonymous ${where}`, rerun: `SELECT max(anonymous) AS anonymous ${where}` };
   const rowsOf = async (socket: Socket, id: string, from = 0) => {
@@ -89,6 +89,6 @@ test('live queries have them, and follow the account', async () => {
   for (const id of Object.keys(queries)) {
     assert.deepEqual(await rowsOf(own, id, from), [true, ['false']]);
   }
-  assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]); // it has shown no new token
+  assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]); // this socket has not sent a new token
   [own, idle, ofLeader].forEach((socket) => socket.drop());
 });

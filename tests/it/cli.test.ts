@@ -1,4 +1,4 @@
-// kalam, the program: what it prints, where, and with which exit code.
+// Tests the kalam CLI: what it prints to stdout and stderr, and its exit codes.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
@@ -34,8 +34,8 @@ function kalam(args: string[], input = '', env: Record<string, string> = {}): Ru
 }
 const lines = (text: string) => text.split('\n').filter((l) => l !== '');
 
-describe('one-shot', () => {
-  test('--help, --version, wrong usage', () => {
+describe('non-interactive use', () => {
+  test('--help and --version work, and invalid usage exits with code 2', () => {
     const help = kalam(['--help']);
     assert.equal(help.status, 0);
     for (const flag of [
@@ -48,7 +48,7 @@ describe('one-shot', () => {
     assert.equal(kalam(['--wibble']).status, 2);
     assert.equal(kalam(['--format', 'xml', '-c', 'SELECT 1']).status, 2);
   });
-  test('KALAMDB_URL says where, unless an option does', () => {
+  test('KALAMDB_URL selects the server unless an option overrides it', () => {
     const env = cleanEnv(server.dir, { KALAMDB_URL: server.url });
     const run = (...more: string[]) =>
       spawnSync(cliBinary, [...more, '--csv', '-c', 'SELECT 7'], { env, encoding: 'utf8' });
@@ -66,7 +66,7 @@ describe('one-shot', () => {
     assert.ok(at.every((x, i) => x >= 0 && (i === 0 || x > at[i - 1])), r.out);
     assert.equal(r.err, '');
   });
-  test('tables for people', () => {
+  test('the default format is a human-readable table', () => {
     const r = kalam(['-c', 'SELECT id, body, n, at FROM c.t ORDER BY id']);
     assert.match(r.out, /2026-01-01 10:00:00/);
     assert.match(r.out, /NULL/);
@@ -90,27 +90,27 @@ describe('one-shot', () => {
       kalam(['--csv', '-c', "SELECT id, body, n FROM c.t ORDER BY id"]).out, 'id,body,n\n1,"a,""b""",5\n2,,\n');
     assert.equal(kalam(['--format', 'csv', '-c', "SELECT '' AS e, E'a\\nb' AS l"]).out, 'e,l\n"","a\nb"\n');
   });
-  test('_seq and _deleted are shown to who names them', () => {
+  test('_seq and _deleted are shown only if the query names them', () => {
     const names = (sql: string) => lines(kalam(['--csv', '-c', sql]).out)[0];
     assert.equal(names('SELECT * FROM c.t'), 'id,body,n,at');
     assert.equal(names('SELECT *, _seq FROM c.t').split(',').filter((n) => n === '_seq').length, 2);
     assert.equal(names('SELECT id, _deleted FROM c.t'), 'id,_deleted');
   });
-  test('\\dt and \\d for everybody, without the tables of the server', () => {
+  test('\\dt and \\d work for ordinary users and omit system tables', () => {
     const uma = ['--user', 'uma', '--password', 'Long-Enough-7!', '--csv'];
     assert.equal(kalam([...uma, '-c', '\\dt']).out, 'namespace,table,type\nc,t,user\n');
     assert.match(kalam([...uma, '-c', '\\d c.t']).out,
       /^namespace,column,type,nullable,default\nc,id,BIGINT,NO,""\n[^]*\n\nindex,kind,columns\nt_pkey,.* key,id\n$/);
     assert.match(kalam(['-c', '\\d c.nope']).err, /there is no table c\.nope/);
   });
-  test('SHOW TABLES is short for people, and whole for programs', () => {
+  test('SHOW TABLES is abbreviated in table format and complete in JSON', () => {
     const short = kalam(['-c', '\\dt c']).out;
     assert.match(short, /│ c +│ t +│ user +│/);
     assert.equal(kalam(['-c', 'show tables in C;']).out, short);
     assert.equal(kalam(['-c', 'SHOW TABLES']).out, kalam(['-c', '\\dt']).out);
     assert.match(kalam(['--json', '-c', 'SHOW TABLES IN c']).out, /"columns":/);
   });
-  test('\\d tells tables of one name apart, \\dt takes a name', async () => {
+  test('\\d distinguishes tables with the same name, and \\dt accepts a namespace', async () => {
     await server.root().all(
       `CREATE NAMESPACE d; CREATE TABLE d.t (n INT PRIMARY KEY CHECK (n > 0)) WITH (TYPE='SHARED')`);
     const r = kalam(['-c', '\\d t']).out;
@@ -124,7 +124,7 @@ describe('one-shot', () => {
     await server.root().all('DROP NAMESPACE d CASCADE');
     assert.match(kalam(['-c', 'help']).out, /\\subscribe/);
   });
-  test('SHOW CREATE TABLE prints statements that run', async () => {
+  test('SHOW CREATE TABLE prints statements that can be executed', async () => {
     await server.root().all(
       "CREATE NAMESPACE copy; CREATE TABLE copy.t (id INT PRIMARY KEY, body TEXT DEFAULT 'it''s') " +
       "WITH (TYPE = 'SHARED'); CREATE INDEX t_body ON copy.t (body)");
@@ -134,7 +134,7 @@ describe('one-shot', () => {
     assert.equal(kalam(['-c', 'SHOW CREATE TABLE copy.t']).out, first);
     await server.root().ok('DROP TABLE copy.t');
   });
-  test('-f, standard input, backslash commands in a script', () => {
+  test('scripts run from -f or standard input and can contain backslash commands', () => {
     const file = join(server.dir, 'script.sql');
     writeFileSync(file, "-- a comment; with a semicolon\nSELECT 'one; two' AS a;\n\\dt\nSELECT $$x;y$$ AS b;\n");
     const r = kalam(['-f', file]);
@@ -149,7 +149,7 @@ describe('one-shot', () => {
     assert.equal(kalam(['-f', '/nonexistent.sql']).status, 1);
     assert.match(kalam(['--csv', '-f', file, '-c', 'SELECT 8 AS c', '-f', file]).out, /^a\n[^]*\nb\n[^]*\nc\n8\n\na\n/);
   });
-  test('an error: place, code, exit code, nothing after it', () => {
+  test('an error shows its position and code, exits with code 1, and stops the script', () => {
     const r = kalam(['-c', 'SELECT 1 AS before_it;\nSELECT id, nope FROM c.t; SELECT 2 AS after_it']);
     assert.equal(r.status, 1);
     assert.match(r.out, /before_it/);
@@ -165,7 +165,7 @@ describe('one-shot', () => {
     assert.equal(kalam([], 'SELECT 1/0;').status, 1);
     assert.equal(kalam(['-c', "SELECT 'open"]).status, 1);
   });
-  test('an error says what would be right', () => {
+  test('errors for common mistakes include a hint', () => {
     for (const [sql, hint] of [['SELECT * FROM t', /There is c\.t: write it so, or USE c/],
       ['CREATE DATABASE x', /CREATE NAMESPACE/], ["BACKUP TABLE c.t TO 'x'", /BACKUP DATABASE \[/],
       ["RESTORE FROM 'x'", /RESTORE DATABASE \[/],
@@ -176,8 +176,8 @@ describe('one-shot', () => {
   });
 });
 
-describe('who and where', () => {
-  test('no option: root by the token file', () => {
+describe('connection and authentication', () => {
+  test('without options, kalam connects as root with the token file', () => {
     assert.match(kalam(['--csv', '-c', 'SELECT CURRENT_USER(), CURRENT_ROLE()']).out, /root,system/);
   });
   test('--user', () => {
@@ -190,14 +190,14 @@ describe('who and where', () => {
     assert.equal(wrong.status, 1);
     assert.match(wrong.err, /Invalid credentials/);
   });
-  test('--token and --url', async () => {
+  test('--token authenticates at the server given by --url', async () => {
     const uma = await server.login('uma');
     const r = spawnSync(cliBinary, ['--url', server.url, '--token', uma.token, '--csv', '-c', 'SELECT CURRENT_USER()'],
       { env: cleanEnv(server.dir), encoding: 'utf8' });
     assert.match(r.stdout, /uma/);
     assert.equal(kalam(['--token', 'a.b.c', '-c', 'SELECT 1']).status, 1);
   });
-  test('no server, no token: said clearly', () => {
+  test('an unreachable server and a missing token are reported clearly', () => {
     const none = spawnSync(cliBinary, ['-p', '1', '-c', 'SELECT 1'], { env: cleanEnv(server.dir), encoding: 'utf8' });
     assert.equal(none.status, 1);
     assert.match(none.stderr, /127\.0\.0\.1|localhost/);
@@ -211,8 +211,8 @@ describe('who and where', () => {
   });
 });
 
-describe('live', () => {
-  test('last rows, then changes, until the time is over', async (t) => {
+describe('interactive use and live queries', () => {
+  test('a subscription prints the last rows and then changes until its timeout', async (t) => {
     const subscribe = ['-c', 'SUBSCRIBE TO c.t WHERE id < 50 OPTIONS (last_rows = 20)', '--subscription-timeout'];
     const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '60'],
       { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
@@ -236,7 +236,7 @@ describe('live', () => {
     assert.equal(kalam([...subscribe, '1']).status, 0);
     assert.ok(performance.now() - start > 990, 'the subscription ended before its timeout');
   });
-  test('on a terminal: what changed in a long text, and a word for who types', { timeout: 30_000 }, async (t) => {
+  test('a terminal shows changes in long strings and warns about typed input', { timeout: 30_000 }, async (t) => {
     const root = server.root();
     const start = 'A somewhat longer answer that is written word by word and soon wider than a line';
     await root.ok('INSERT INTO c.t (id, body) VALUES (70, $1)', [start]);
@@ -261,7 +261,7 @@ describe('live', () => {
     await ended;
     await root.ok('DELETE FROM c.t WHERE id = 70');
   });
-  test('a transaction at the prompt, which shows it; and in scripts', { timeout: 30_000 }, async (t) => {
+  test('transactions work at the prompt, which shows their state, and in scripts', { timeout: 30_000 }, async (t) => {
     const root = server.root();
     const child = spawn('script', ['-qec', `'${cliBinary}' -p ${server.port}`, '/dev/null'],
       { env: cleanEnv(server.dir, { TERM: 'dumb', NO_COLOR: '1' }) });
@@ -277,7 +277,7 @@ describe('live', () => {
     await eventually(() => assert.match(out, /kalam> $/));
     await type('BEGIN;', /kalam\*> $/);
     await type("INSERT INTO c.t (id, body) VALUES (90, 'typed');", /kalam\*> $/);
-    await type('\\d c.t', /body[^]*kalam\*> $/); // a look from inside of it
+    await type('\\d c.t', /body[^]*kalam\*> $/); // describes the table inside the transaction
     assert.deepEqual(await root.rows('SELECT id FROM c.t WHERE id = 90'), []);
     await type('SAVEPOINT a; SELEC 1;', /syntax error[^]*kalam!> $/);
     await type('SELECT 1;', /has failed[^]*kalam!> $/);
@@ -308,7 +308,7 @@ describe('live', () => {
     assert.deepEqual([forgotten.status, /has no COMMIT/.test(forgotten.err)], [1, true]);
     assert.deepEqual(await root.rows('SELECT id FROM c.t WHERE id = 91'), []);
   });
-  test('a live query as another user', { timeout: 30_000 }, async (t) => {
+  test('a live query can run as another user', { timeout: 30_000 }, async (t) => {
     const root = server.root();
     await server.createUser('lena');
     await root.ok("EXECUTE AS USER 'lena' (INSERT INTO c.t (id, body) VALUES (80, 'of lena'))");
@@ -326,7 +326,7 @@ describe('live', () => {
     await root.ok("EXECUTE AS USER 'lena' (INSERT INTO c.t (id, body) VALUES (81, 'new of lena'))");
     await eventually(() => assert.match(out, /new of lena/));
   });
-  test('it survives a restart of the server', { timeout: 30_000 }, async () => {
+  test('a subscription survives a server restart', { timeout: 30_000 }, async () => {
     const fixed = await Server.start();
     const root = fixed.root();
     await root.all("CREATE NAMESPACE c; CREATE TABLE c.t (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER'); " +
@@ -352,7 +352,7 @@ describe('live', () => {
     await new Promise((done) => child.once('exit', done));
     await fixed.stop();
   });
-  test('the first rows are in order; Ctrl+C ends with 130 or 0', async () => {
+  test('the initial rows are sorted, and Ctrl+C exits with code 130 or 0', async () => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (91, 'x'), (93, NULL), (92, 'y')");
     const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC NULLS LAST';
     const child = spawn(cliBinary, ['-p', String(server.port), 'subscribe', sql],
@@ -366,7 +366,7 @@ describe('live', () => {
     const code = await new Promise((done) => child.once('exit', done));
     assert.ok(code === 130 || code === 0, String(code));
   });
-  test('a column that only sorts is not in JSON', async (t) => {
+  test('JSON output omits a column that is used only for sorting', async (t) => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (94, 'x'), (95, 'y')");
     const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC LIMIT 2';
     const child = spawn(cliBinary, ['-p', String(server.port), '--jsonl', 'subscribe', sql],
@@ -383,7 +383,7 @@ describe('live', () => {
     assert.equal(schema!.columns!.length, 1);
     assert.deepEqual(first!.rows!.map((row) => Object.keys(row)), [['id'], ['id']]);
   });
-  test('a closed pipe is no crash', () => {
+  test('a closed output pipe does not crash kalam', () => {
     const r = spawnSync('sh',
       [
         '-c',
@@ -402,7 +402,7 @@ describe('jobs', { concurrency: false }, () => {
       `INSERT INTO ${table} SELECT i, md5(i::TEXT) FROM generate_series(${next}, ${next + rows - 1}) g(i)`);
     next += rows;
   };
-  // On a terminal of its own, 100 columns wide.
+  // Runs a command on a pseudo-terminal that is 100 columns wide.
   const onTerminal = (command: string) => {
     const line = `stty cols 100; '${cliBinary}' -p ${server.port} -c '\\use jobs' -c '${command}'`;
     return spawnSync('script', ['-qec', line, '/dev/null'],
@@ -414,7 +414,7 @@ describe('jobs', { concurrency: false }, () => {
       CREATE TABLE jobs.b (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER')`);
   });
 
-  test('\\flush leaves a line for each table', async () => {
+  test('\\flush prints one line per table', async () => {
     await fill('jobs.a', 3);
     await fill('jobs.b', 2);
     const r = kalam(['-c', '\\use jobs', '-c', '\\flush']);
@@ -425,14 +425,14 @@ describe('jobs', { concurrency: false }, () => {
     ]);
     assert.match(kalam(['-c', '\\use jobs', '-c', '\\flush']).out, /Storage flush skipped: no pending writes/);
   });
-  test('\\flush --json: the jobs as rows', async () => {
+  test('\\flush with --json prints the jobs as rows', async () => {
     await fill('jobs.a', 3);
     const [, started, ended] =
       lines(kalam(['--json', '-c', '\\use jobs', '-c', '\\flush']).out).map((l) => JSON.parse(l));
     assert.match(started[0].message, /^Storage flush started for 1 table/);
     assert.deepEqual(ended.map((job: any) => [job.job_type, job.status]), [['flush', 'completed']]);
   });
-  test('\\flush on a terminal: a bar while it runs, then the line', async () => {
+  test('\\flush on a terminal shows a progress bar and then the result', async () => {
     await fill('jobs.a', 300_000);
     await fill('jobs.a', 300_000);
     const r = onTerminal('\\flush');
@@ -440,7 +440,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.match(r.stdout, /[█░]{20} +\d+ %  Moving rows of jobs\.a/);
     assert.match(r.stdout, /\x1b\[\d+F\x1b\[JFlushed jobs:a successfully \(600000 rows, 1 files\), [\d.]+ s\r\n$/);
   });
-  test('BACKUP and RESTORE are awaited, and their failure is that of kalam', () => {
+  test('kalam waits for BACKUP and RESTORE, and fails if the job fails', () => {
     const folder = join(server.dir, 'backup');
     const made = kalam(['-c', `BACKUP DATABASE jobs TO '${folder}'`]);
     assert.equal(made.status, 0, made.err);
@@ -453,14 +453,14 @@ describe('jobs', { concurrency: false }, () => {
     assert.equal(nobody.status, 1);
     assert.match(nobody.out + nobody.err, /failed, .*(damaged|has no rows of user 'nobody')/);
   });
-  test('who may not see jobs gets the answer of the statement', async () => {
+  test("a user who cannot read system.jobs gets only the statement's result", async () => {
     await server.createUser('robot', 'service');
     await fill('jobs.a', 1);
     const r = kalam(['--user', 'robot', '--password', 'Long-Enough-7!', '-c', '\\use jobs', '-c', '\\flush']);
     assert.equal(r.status, 0, r.err);
     assert.match(r.out, /Storage flush started for 1 table\(s\) in namespace 'jobs'\. Job IDs: \[FL-/);
   });
-  test('Ctrl+C leaves the jobs running; \\jobs shows them', async () => {
+  test('Ctrl+C leaves the jobs running, and \\jobs lists them', async () => {
     const root = server.root();
     const folder = join(server.dir, 'away');
     mkdirSync(folder);
@@ -488,10 +488,10 @@ describe('jobs', { concurrency: false }, () => {
     renameSync(`${folder}-moved`, folder);
     await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
   });
-  longTest('\\jobs: a bar for what runs, above what has ended', async () => {
+  longTest('\\jobs shows running jobs with a progress bar above finished jobs', async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
-    for (let i = 0; i < 10 && !bar.test(shown); i++) { // it may be over before the list is made
+    for (let i = 0; i < 10 && !bar.test(shown); i++) { // the flush can finish before the jobs are listed
       await fill('jobs.a', 300_000);
       await server.root().message('STORAGE FLUSH TABLE jobs.a');
       await eventually(async () => assert.equal(

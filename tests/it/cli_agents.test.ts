@@ -1,4 +1,4 @@
-// kalam token, and kalam mcp between a pipe and the server.
+// Tests `kalam token`, and `kalam mcp`, which bridges MCP between standard input and output and the server.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -22,7 +22,7 @@ after(() => server.stop());
 const kalam = (args: string[], input = '', env: Record<string, string> = {}) => spawnSync(cliBinary,
   ['-p', String(server.port), ...args], { env: cleanEnv(server.dir, env), input, encoding: 'utf8', timeout: 15_000 });
 
-test('token create, list and drop', async () => {
+test('kalam token creates, lists and drops tokens', async () => {
   const made = kalam(['token', 'create', "it's", '--for', 'alice', '--scope', 'read', '--expires', '2d',
     '--namespace', 'app', '--max-reads', '7']);
   assert.match(made.stdout, /^kalam_\w+\n$/, made.stderr);
@@ -41,7 +41,7 @@ test('token create, list and drop', async () => {
   }
 });
 
-test('the line for curl that a terminal shows works as it is', () => {
+test('the curl command that token create prints on a terminal works unchanged', () => {
   const shown = spawnSync('script', ['-qec', `${cliBinary} -p ${server.port} token create --for alice`, '/dev/null'],
     { env: cleanEnv(server.dir, { NO_COLOR: '1' }), encoding: 'utf8' }).stdout.replaceAll('\r', '');
   assert.match(shown, /^The token 'assistant' acts for alice, with the scope read, write, until 20[-\d]+ [:\d]+ UTC\./);
@@ -71,7 +71,7 @@ function startBridge(secret: string) {
 }
 const _meta = { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
 
-test('mcp: both eras, a watch beside other calls, its cancellation, a restart', async (t) => {
+test('mcp: both protocol revisions, concurrent calls, cancellation and a server restart work', async (t) => {
   const agent = await Agent.create(alice, 'pipe', "NAMESPACE = 'app'");
   const { child, heard, send, ask } = startBridge(agent.secret);
   t.after(() => child.kill());
@@ -104,7 +104,7 @@ test('mcp: both eras, a watch beside other calls, its cancellation, a restart', 
   assert.deepEqual(heard.map((m) => m.id).sort(), [1, 2, 3, 4, 5, 6, 7, 'stays']);
 });
 
-test('mcp: events of a subscription come as they happen', async (t) => {
+test('mcp: subscription events are forwarded as they occur', async (t) => {
   const agent = await Agent.create(alice, 'listens', "NAMESPACE = 'app'");
   const { child, send, hear } = startBridge(agent.secret);
   t.after(() => child.kill());
@@ -115,7 +115,7 @@ test('mcp: events of a subscription come as they happen', async (t) => {
   await hear((m) => m.method === 'notifications/resources/updated');
 });
 
-test('mcp: never as root; lines that are no messages', async () => {
+test('mcp: an agent token is required, and invalid input lines get JSON-RPC errors', async () => {
   const without = kalam(['mcp']);
   assert.deepEqual([without.status, without.stdout], [1, '']);
   assert.match(without.stderr, /needs the token of an agent in KALAMDB_TOKEN/);

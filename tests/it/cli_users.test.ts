@@ -1,4 +1,4 @@
-// The account commands of kalam, e-mail addresses in place of user ids, and foreign keys in \d.
+// Tests the account commands of kalam, email addresses in place of user IDs, and foreign keys in \d.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
@@ -30,11 +30,11 @@ function kalam(...args: string[]): string {
 const rows = (...args: string[]) => JSON.parse(kalam(...args, '--json')) as Row[];
 const asAnn = ['--user', 'Ann@example.org', '--password', PASSWORD];
 
-test('kalamdb is the same program', () => {
+test('kalamdb is an alias of kalam', () => {
   assert.equal(run(['query', 'SELECT 7 AS n', '--csv'], `${cliBinary}db`).stdout, 'n\n7\n');
 });
 
-test('show-users and show-storage', () => {
+test('show-users and show-storage report row counts per user and table', () => {
   const ann = rows('show-users').find((row) => row.user_id === ID)!;
   assert.deepEqual([ann.email, ann.role, ann.rows], ['ann@example.org', 'user', '2']);
   const tables = (...user: string[]) => rows('show-storage', ...user).filter((row) => row.rows !== '0')
@@ -54,14 +54,14 @@ test('kalam waits for BACKUP USER, and fails if the backup fails', () => {
   assert.match(stdout + stderr, /no user matches 'x%'/);
 });
 
-test('an address is accepted in place of an id', () => {
+test('an email address is accepted in place of a user ID', () => {
   assert.deepEqual(rows('-c', '\\as ANN@example.org SELECT current_user() AS id'), [{ id: ID }]);
   assert.equal(kalam('export', 'app.lists', '-', '--format', 'csv', '--as', 'ann@example.org'), 'id\n1\n2\n');
   assert.equal(rows('token', 'create', 'a', '--for', 'ann@example.org')[0]!.user_id, ID);
   assert.equal(rows(...asAnn, 'token', 'list', '--for', 'ann@example.org').length, 1);
 });
 
-test('tables show the address in place of a generated id, and other formats keep the id', () => {
+test('table output shows the email address in place of a generated ID, and JSON keeps the ID', () => {
   const commands = [['token', 'list'], ['-c', '\\sessions'], [...asAnn, '-c', '\\info'],
     ['--consume', 'app.events', '--from', 'earliest', '--consume-limit', '1']];
   for (const command of commands) {
@@ -77,7 +77,7 @@ test('\\d shows the foreign keys of a table and those that reference it', () => 
   assert.match(kalam('-c', '\\d app.lists'), /referenced by[^]*app\.items.*items_list_fkey/);
 });
 
-test('delete-user drops an account, and never guesses between two', async () => {
+test('delete-user drops an account, and rejects an ambiguous email address', async () => {
   const root = server.root();
   kalam('delete-user', 'bob@example.org');
   assert.equal(await root.value("SELECT deleted_at IS NOT NULL FROM system.users WHERE user_id = 'bob'"), true);

@@ -1,4 +1,5 @@
-// Three servers that are one database: what one of them took is on all, and survives the loss of any.
+// Tests a three-node cluster: a write that one node accepts is visible on all of them and survives the loss of any
+// node.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
@@ -12,7 +13,7 @@ import { Socket, type Change } from './lib/ws.js';
 let nodes: Server[];
 const leader = () => findLeader(nodes);
 
-/** The same answer everywhere. */
+/** Runs a query on every node, checks that the results are equal, and returns the rows. */
 async function agree(sql: string): Promise<unknown[][]> {
   const answers = await Promise.all(nodes.map((n) => eventually(() => n.root().rows(sql), 30_000)));
   for (const answer of answers) {
@@ -21,7 +22,7 @@ async function agree(sql: string): Promise<unknown[][]> {
   return answers[0];
 }
 
-describe('a cluster of three', { concurrency: false }, () => {
+describe('a three-node cluster', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.replace_after_ms': 1000 } });
   });
@@ -29,25 +30,25 @@ describe('a cluster of three', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('shows at each server what was written at the leader', async () => {
+  test('shows on every node what was written on the leader', async () => {
     const root = (await leader()).root();
     await root.all('CREATE NAMESPACE c; ' +
       "CREATE TABLE c.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); INSERT INTO c.t VALUES (0, 'first')");
-    for (let i = 1; i <= 20; i++) { // at once, and not sooner or later
+    for (let i = 1; i <= 20; i++) { // each write must be visible immediately, not just eventually
       await root.ok(`INSERT INTO c.t VALUES (${i}, 'v${i}')`);
       assert.deepEqual(await agree('SELECT COUNT(*), MAX(id) FROM c.t'), [[String(i + 1), String(i)]]);
     }
     await agree('SELECT namespace_id, table_name, version, options FROM system.tables ORDER BY 1, 2');
   });
 
-  test('takes writes at each server', async () => {
+  test('accepts writes on every node', async () => {
     for (const [i, node] of nodes.entries()) {
       await node.root().ok(`INSERT INTO c.t VALUES (${-10 - i}, 'elsewhere')`);
     }
     assert.deepEqual(await agree("SELECT COUNT(*) FROM c.t WHERE v = 'elsewhere'"), [['3']]);
   });
 
-  test('tells live queries at each server of every change, once', async () => {
+  test('delivers every change exactly once to live queries on every node', async () => {
     const root = (await leader()).root();
     const told = nodes.map(() => [] as string[]);
     const sockets = await Promise.all(nodes.map((n) => Socket.open(n.root())));
@@ -72,16 +73,16 @@ describe('a cluster of three', { concurrency: false }, () => {
     await Promise.all(sockets.map((s) => s.close()));
   });
 
-  test('forgets an erased user everywhere', async () => {
+  test('erases a user on every node', async () => {
     const first = await leader();
     await first.root().ok("CREATE TABLE c.own (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
     const at = async (user: Client) => await Promise.all(nodes.map(async (n) => {
-      const there = new Client(() => n.url, () => user.token, 'dora'); // whoever has the token is known at all of them
+      const there = new Client(() => n.url, () => user.token, 'dora'); // a token is valid on every node
       return [...(await there.rows('SELECT v FROM c.own WHERE id = 1')), ...(await there.rows('SELECT id FROM c.own'))];
     }));
     const dora = await first.createUser('dora');
     await dora.ok("INSERT INTO c.own VALUES (1, 'mine')");
-    for (let i = 0; i < 2; i++) { // then it is cached
+    for (let i = 0; i < 2; i++) { // the second round reads from the caches
       assert.deepEqual(await at(dora), nodes.map(() => [['mine'], [1]]));
     }
     await first.root().ok("DROP USER 'dora' IMMEDIATELY");
@@ -91,10 +92,10 @@ describe('a cluster of three', { concurrency: false }, () => {
       const there = new Client(() => node.url, () => dora.token, 'dora');
       await eventually(async () => assert.equal((await there.sql('SELECT 1')).http, 401));
     }
-    assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => [])); // another one
+    assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => [])); // a new user with the same name
   });
 
-  test('keeps every write that it has acknowledged when the leader is killed', { timeout: 120_000 }, async () => {
+  test('loses no acknowledged write when the leader is killed', { timeout: 120_000 }, async () => {
     const acknowledged: number[] = [];
     let next = 1000, done = false;
     const write = async () => {
@@ -104,7 +105,7 @@ describe('a cluster of three', { concurrency: false }, () => {
         const reply = await nodes[at].root().sql(`INSERT INTO c.t VALUES (${id}, 'w')`).catch(() => undefined);
         if (reply?.http === 200) {
           acknowledged.push(id);
-        } else { // nobody knows of this one: on with another, at another server
+        } else { // the outcome is unknown, so continue with a new row on another node
           at = (at + 1) % nodes.length;
         }
       }
@@ -124,7 +125,7 @@ describe('a cluster of three', { concurrency: false }, () => {
     assert.deepEqual(acknowledged.filter((id) => !ids.has(id)), []);
   });
 
-  test('says everywhere which server ran a job', async () => {
+  test('reports on every node which node ran a job', async () => {
     const first = await leader();
     await first.root().ok(`BACKUP DATABASE TO 'backups/all'`);
     const [[self]] = await first.root().rows('SELECT node_id FROM system.cluster WHERE is_self');
@@ -132,7 +133,7 @@ describe('a cluster of three', { concurrency: false }, () => {
     await eventually(async () => assert.deepEqual(await agree(jobs), [[self]]), 30_000);
   });
 
-  test('goes on after all have stopped', async () => {
+  test('recovers after all nodes have stopped', async () => {
     const before = await agree('SELECT COUNT(*) FROM c.t');
     await Promise.all(nodes.map((n) => n.stop()));
     await Promise.all(nodes.map((n) => n.start()));
@@ -140,7 +141,7 @@ describe('a cluster of three', { concurrency: false }, () => {
     await (await leader()).root().ok("INSERT INTO c.t VALUES (-2, 'last')");
   });
 
-  test('gives a server that lost its disk all data again', { timeout: 60_000 }, async () => {
+  test('sends all data to a node that lost its disk', { timeout: 60_000 }, async () => {
     const rows = 'SELECT id, v FROM c.t ORDER BY id';
     const before = await agree(rows);
     const lost = await leader();
@@ -148,13 +149,13 @@ describe('a cluster of three', { concurrency: false }, () => {
     rmSync(lost.dataDir, { recursive: true });
     await lost.start();
     assert.deepEqual(await agree(rows), before);
-    await eventually(async () => { // and its vote counts again
+    await eventually(async () => { // the node also becomes a voter again
       const members = await (await leader()).root().rows('SELECT role, status FROM system.cluster ORDER BY 1');
       assert.deepEqual(members, [['follower', 'active'], ['follower', 'active'], ['leader', 'active']]);
     }, 30_000);
   });
 
-  test('proves by digests that all have the same data', async () => {
+  test('computes digests that show that all nodes have the same data', async () => {
     const before = await assertSameData(nodes);
     assert.match(before, /^[0-9a-f]{32}$/);
     await (await leader()).root().ok("UPDATE c.t SET v = 'Last' WHERE id = -2");
@@ -170,7 +171,7 @@ describe('a cluster of three', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  test('tells operators how it is', async () => {
+  test('exports metrics about leadership and peers', async () => {
     const metrics = (await (await fetch(`${(await leader()).url}/metrics`)).text()).split('\n');
     assert.ok(metrics.includes('kalamdb_cluster_is_leader 1'));
     assert.equal(metrics.filter((line) => /^kalamdb_cluster_peer_up\{peer="\d"\} 1$/.test(line)).length, 2);
@@ -179,8 +180,8 @@ describe('a cluster of three', { concurrency: false }, () => {
 });
 
 describe('a leader whose store fails', () => {
-  test('ends, and another one leads', { timeout: 120_000 }, async () => {
-    const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // a leader's fortieth commit
+  test('exits, and another node becomes the leader', { timeout: 120_000 }, async () => {
+    const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // fails a leader's 40th commit
     const first = await findLeader(servers);
     await first.root().ok("CREATE TABLE default.f (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     let id = 0, reply;
@@ -190,7 +191,7 @@ describe('a leader whose store fails', () => {
     assert.match(JSON.stringify(reply), /COMMIT_UNKNOWN/);
     assert.equal((await first.wait()).code, 1);
     await first.start();
-    for (const server of servers) { // what it could not store too
+    for (const server of servers) { // every node has all rows, including the one that the old leader failed to store
       const count = () => server.root().rows('SELECT COUNT(*), MAX(id) FROM default.f');
       await eventually(async () => assert.deepEqual(await count(), [[String(id), id]]), 30_000);
     }

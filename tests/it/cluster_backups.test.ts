@@ -1,5 +1,5 @@
-// Backups of a cluster, from wherever the lead is. Paths are relative, and each server has a base of its own: so no
-// server sees another one's folders, as on machines of their own.
+// Tests backup and restore in a cluster while leadership moves between nodes. Paths are relative and each node has its
+// own base directory, so no node can see another's backups, as if they ran on separate machines.
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -13,9 +13,10 @@ import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 
-describe('backups of a cluster', { concurrency: false }, () => {
+describe('cluster backups', { concurrency: false }, () => {
   let nodes: Server[], ann: Client;
-  // The first server stays up. A lead that moves by chance would spoil where things lie, so elections take long.
+  // Node 1 always stays up. The election timeout is long because an unplanned leader change would put backups on a
+  // different node than the tests expect.
   const root = () => nodes[0].root();
   const lead = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
   async function run(sql: string, at = root()): Promise<string> {
@@ -51,7 +52,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('lie at the server that led, and are restored from there by another one', async () => {
+  test('are stored on the leader, and a later leader restores them from there', async () => {
     const was = await state();
     assert.match(await run("BACKUP DATABASE TO 'first'"), /in first at node 2$/);
     assert.deepEqual(holders('first'), [2]);
@@ -72,14 +73,14 @@ describe('backups of a cluster', { concurrency: false }, () => {
     assert.deepEqual(filesBelow(join(nodes[2].dataDir, 'tmp')), []);
   });
 
-  test('name the server that is away, and may have one', async () => {
+  test('are reported as possibly stored on a node that is down', async () => {
     await nodes[1].stop();
     await eventually(() =>
       root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 does not answer, and may have the backup/));
     await bringBack(nodes[1]);
   });
 
-  test('have nothing of the cluster, and go to a single server and back', async () => {
+  test('contain no cluster secrets, and can move to a standalone server and back', async () => {
     const member = readFileSync(join(nodes[1].dataDir, 'raft/member'));
     const secrets = [member.subarray(5, 13), member.subarray(17, 25), Buffer.from('0123456789abcdef'.repeat(4))];
     const folder = join(nodes[1].dir, 'first');
@@ -91,7 +92,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     assert.equal(await stateAt(single.root()), await state());
     await single.root().ok("INSERT INTO b.s VALUES (-1, 'alone')");
     await run("BACKUP DATABASE TO 'single'", single.root());
-    cpSync(join(single.dir, 'single'), join(nodes[0].dir, 'single'), { recursive: true }); // not where the lead is
+    cpSync(join(single.dir, 'single'), join(nodes[0].dir, 'single'), { recursive: true }); // node 1 is not the leader
     await run("RESTORE DATABASE FROM 'single'");
     assert.equal(await state(), await stateAt(single.root()));
     await single.stop();
@@ -108,7 +109,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     return await newest(name, last);
   }
 
-  test('of a schedule are removed wherever they lie', async () => {
+  test('that a schedule no longer retains are deleted on every node', async () => {
     const kept = () => nodes.map((n) => existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []);
     await root().ok("CREATE BACKUP SCHEDULE kept TO 'kept' EVERY '30 days' AT '03:00' KEEP 1");
     const first = await another('kept');
@@ -116,13 +117,13 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await nodes[2].stop();
     const second = await another('kept', first);
     await bringBack(nodes[2]);
-    assert.deepEqual(kept(), [[basename(second)], [], [basename(first)]]); // its server was away
+    assert.deepEqual(kept(), [[basename(second)], [], [basename(first)]]); // node 3 was down, so its backup remains
     await lead(2);
     const third = await another('kept', second);
     await eventually(() => assert.deepEqual(kept(), [[], [basename(third)], []]), 30_000);
   });
 
-  test('WITH LOG have every moment, whoever led then', async () => {
+  test('WITH LOG can restore any timestamp, regardless of the leader at that time', async () => {
     const moments: [string, string][] = [];
     const docsAt = async (node: Server) => await Promise.all((await ann.rows('SELECT doc FROM b.f ORDER BY id')).map(
       async ([doc]) => {
@@ -141,9 +142,10 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await flush(root(), 'b.s');
     await lead(3);
     await note();
-    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.beside`); // it ends a file
+    // this restore closes the current log file
+    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.beside`);
     await note();
-    await nodes[2].kill(); // with commits that are in no file yet
+    await nodes[2].kill(); // some of its commits are not in a log file yet
     await lead(1);
     await note();
     const later = await another('logged', from);
@@ -155,7 +157,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
       await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${moment}'`);
       assert.equal(await state(), was, `the state of ${moment}`);
     }
-    await nodes[2].kill(); // the others have the files that it has restored
+    await nodes[2].kill(); // the other nodes must have copies of the files that it restored
     await lead(1);
     assert.deepEqual(await docsAt(nodes[1]), ['0', '1', '2', '3']);
     await bringBack(nodes[2]);
@@ -165,12 +167,12 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  longTest('WITH LOG keep the entries that they lack, but no erasure waiting', async () => {
+  longTest('WITH LOG retain the Raft entries that they need, without blocking an erasure', async () => {
     const from = await newest('logged'), bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
     await change();
     const [moment, was] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
-    await root().ok("DROP USER 'bob' IMMEDIATELY"); // the cluster's log has to go
+    await root().ok("DROP USER 'bob' IMMEDIATELY"); // erasure must purge the Raft log
     await eventually(async () =>
       assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true), 120_000);
     await lead(2);
@@ -185,12 +187,12 @@ describe('backups of a cluster', { concurrency: false }, () => {
     const last = await another('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);
     await holder.kill();
-    assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // after a minute
+    assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // this takes one minute
     await bringBack(holder);
   });
 });
 
-test('a schedule WITH LOG makes a new backup when its server has become a cluster', async () => {
+test('a schedule WITH LOG starts a new backup when a standalone server becomes a cluster', async () => {
   const single = await Server.start();
   const newest = async (at: Server) => await at.root().value('SELECT last_backup FROM system.backup_schedules');
   await single.root().ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
@@ -198,7 +200,7 @@ test('a schedule WITH LOG makes a new backup when its server has become a cluste
   const alone = await newest(single);
   await single.stop();
   const nodes = await startCluster({ each: (id) => id === 1 ? { dir: single.dir } : {} });
-  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000); // positions begin anew
+  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000); // log positions start over
   assert.match(nodes.map((n) => n.log()).join(), /a new backup begins: the cluster was founded or recovered/);
   await Promise.all(nodes.map((n) => n.stop()));
 });

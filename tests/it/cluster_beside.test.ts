@@ -1,4 +1,4 @@
-// What is beside the log of a cluster works at each server.
+// Tests that a read on a follower completes its read barrier without waiting for the leader's next heartbeat.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -13,7 +13,10 @@ async function roles(): Promise<{ leader: Server; others: Server[] }> {
   return { leader, others: nodes.filter((n) => n !== leader) };
 }
 
-/** Waits for `pending`, and returns how many 50 ms probes all nodes responded to meanwhile. A pause adds only one. */
+/**
+ * Waits for `pending` while probing all nodes every 50 ms, and returns the number of probes. Unlike elapsed time, the
+ * count grows by only one if the machine stalls.
+ */
 async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
   const settled = pending.then(() => true, () => true);
   let probes = 0;
@@ -23,7 +26,7 @@ async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
   return probes;
 }
 
-describe('beside the log', { concurrency: false }, () => {
+describe('the read barrier', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({
       config: { 'cluster.heartbeat_interval_ms': HEARTBEAT_MS, 'cluster.election_timeout_ms': 1500 },
@@ -33,7 +36,7 @@ describe('beside the log', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('a read of what was just written does not wait for a heartbeat', async () => {
+  test('a follower reads a row that was just written without waiting for a heartbeat', async () => {
     const { leader, others } = await roles();
     await leader.root().ok("CREATE TABLE default.fresh (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     let slow = 0;

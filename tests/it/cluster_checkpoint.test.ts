@@ -1,5 +1,5 @@
-// Servers that the log cannot bring up to date are filled with a checkpoint, while clients write and a supervisor asks.
-// With KL_IT_SCALE=100, 10 GB are written while one server is down.
+// Tests snapshot transfer to nodes that are too far behind to catch up from the log, while clients write and a
+// supervisor probes health. With KL_IT_SCALE=100, 10 GB are written while one node is down.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -29,7 +29,7 @@ const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
 const timesFilled = (node: Server) => logOf(node).split('goes on from the checkpoint').length - 1;
 const until = (what: () => unknown, ms = patience) => eventually(async () => assert.ok(await what(), String(what)), ms);
 
-/** Over a new connection, as supervisors ask. */
+/** Requests a health endpoint over a new connection, as a supervisor would. */
 function probe(node: Server, path: string): Promise<{ http?: number; status?: string; percent?: number }> {
   return new Promise((done, fail) => {
     get(node.url + path, { agent: false, signal: AbortSignal.timeout(30_000) }, async (reply) => {
@@ -38,7 +38,7 @@ function probe(node: Server, path: string): Promise<{ http?: number; status?: st
   });
 }
 
-/** Writers at all servers, readers that must find what was just acknowledged, and a supervisor for each server. */
+/** Background load for every node: a writer, a reader that checks each acknowledged row, and a liveness probe. */
 class Load {
   private static next = 0;
   private readonly acknowledged: number[] = [];
@@ -52,7 +52,7 @@ class Load {
   }
 
   private async write(node: Server, reader: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // leaves the processor to the transfer
+    for (; !this.done; await sleep(long ? 10 : 50)) { // the pause leaves CPU time for the transfer
       const id = Load.next++;
       if ((await node.root().sql(`INSERT INTO c.small VALUES (${id})`).catch(() => null))?.http === 200) {
         this.acknowledged.push(id);
@@ -64,9 +64,9 @@ class Load {
     }
   }
 
-  // A connection that is taken in the last moment before a restart may be closed; none is ever refused.
+  // Probes liveness. A connection accepted just before the node restarts may be reset, but none may be refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // far more often than a real one, to meet the restart
+    for (; !this.done; await sleep(long ? 10 : 50)) { // short enough to hit the restart
       const wasUp = !this.down.has(node);
       const answer = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
       if (answer !== 200 && answer !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
@@ -84,7 +84,10 @@ class Load {
     this.down.delete(node);
   }
 
-  /** All vote, have the same data while writes go on, and have lost none; no copies are left over. */
+  /**
+   * Checks that all nodes are active and have the same data under load, that no acknowledged write was lost, and that
+   * no temporary snapshot files remain.
+   */
   async assertWhole(): Promise<void> {
     await eventually(async () => {
       const members = await (await findLeader(this.nodes)).root().rows('SELECT status FROM system.cluster');
@@ -116,33 +119,33 @@ async function makeTables(node: Server): Promise<void> {
     CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), patience);
 }
 
-/** Rows of 16 KB that cannot be compressed much. Their keys rise, so that the store need not merge its files. */
+/** Writes 16 KB rows that compress poorly. Their keys ascend, so that RocksDB does not need to merge files. */
 async function writeLarge(node: Server, bytes: number): Promise<void> {
   const rows = bytes >= 64 * MB ? 256 : 32;
   const texts = Array.from({ length: rows }, () => randomBytes(12_288).toString('base64'));
   const sql = `INSERT INTO c.large VALUES ${texts.map((_, i) => `($1 || '-${1000 + i}', $${i + 2})`).join()}`;
   for (let written = 0; written < bytes; written += rows * 16_384) {
-    // Another key after a failure, which may have written them.
+    // Each retry uses new keys, because a failed attempt may still have written its rows.
     await eventually(() => node.root().ok(sql, [String(process.hrtime.bigint()).padStart(20, '0'), ...texts]), 60_000);
   }
 }
 
-/** Writes until no running server has the entries that are in the log now. */
+/** Writes until every running node has purged the entries that are in the log now. */
 async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
   const leader = await findLeader(nodes);
   const figure = async (node: Server, column: string) =>
     Number(await node.root().value(`SELECT ${column} FROM system.cluster_groups LIMIT 1`));
-  const last = await figure(leader, 'last_log_index') + 10; // the figure is a moment old
+  const last = await figure(leader, 'last_log_index') + 10; // the reported index can be slightly stale
   await writeLarge(leader, bytes);
   for (const node of nodes.filter((n) => n.alive())) {
     while (await figure(node, 'purged') <= last) {
       await writeLarge(leader, MB / 2);
-      await sleep(100); // a pace: servers look at their logs once a second
+      await sleep(100); // nodes check their log size only once per second
     }
   }
 }
 
-describe('a server of three is filled', { timeout: 600_000 }, () => {
+describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   const gate = new Gate(), env: Record<string, string> = {};
   let nodes: Server[], load: Load;
   before(async () => {
@@ -154,18 +157,20 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   afterEach(() => gate.release());
   after(() => load.stop());
 
-  /** A follower comes back too late, and has got a part of its checkpoint. */
+  /**
+   * Restarts a follower after the log has been purged, and pauses its snapshot transfer midway. Returns the follower.
+   */
   async function fillHalf(): Promise<Server> {
     const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
     await load.kill(late);
     await outrunLog(nodes);
-    gate.hold(nodes.indexOf(late) + 1, join(late.dataDir, 'raft', 'in'), 1.5 * MB); // more than one piece
+    gate.hold(nodes.indexOf(late) + 1, join(late.dataDir, 'raft', 'in'), 1.5 * MB); // more than one chunk
     await load.start(late);
     await until(() => gate.holds);
     return late;
   }
 
-  test('when it was away for more than the log keeps; meanwhile it passes requests on', async () => {
+  test('after missing more than the log retains, and forwards requests meanwhile', async () => {
     const late = await fillHalf(), { pid } = late, id = nodes.indexOf(late) + 1;
     await eventually(async () => {
       const { http, status, percent } = await probe(late, '/health/ready');
@@ -188,8 +193,8 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
   });
 
-  longTest('when it is killed in the middle, and keeps the files that it has', async () => {
-    for (let round = 1; ; round++) { // again when the leader has compacted those files meanwhile
+  longTest('after being killed during the transfer, and reuses the downloaded files', async () => {
+    for (let round = 1; ; round++) { // retry if the leader has compacted those files in the meantime
       const late = await fillHalf(), folder = join(late.dataDir, 'raft', 'in');
       while (existsSync(folder) && !readdirSync(folder).some((name) => name.endsWith('.sst'))) {
         gate.release();
@@ -208,17 +213,17 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     }
   });
 
-  longTest('when the leader is lost in the middle', async () => {
+  longTest('when the leader fails during the transfer', async () => {
     const late = await fillHalf(), leader = await findLeader(nodes), filled = timesFilled(late);
     await load.kill(leader);
     gate.release();
-    await until(() => timesFilled(late) > filled); // by the third one, which it has helped to elect
+    await until(() => timesFilled(late) > filled); // from the third node, which it has helped to elect
     await eventually(() => late.root().ok('DELETE FROM c.meanwhile WHERE id = 1'), patience);
     await load.start(leader);
     await load.assertWhole();
   });
 
-  test('when it crashes at each step', async () => {
+  test('despite a crash at every step of the installation', async () => {
     const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
     await load.kill(late);
     await outrunLog(nodes);
@@ -236,10 +241,10 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   for (const [index, what] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${what}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
-      await outrunLog(nodes); // a server that was started again has found all entries that its files still had
+      await outrunLog(nodes); // after a restart, a node can serve all entries that its log files still contain
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
-      const user = new Client(() => lost.url, () => token, 'user'); // of whom an empty store knows nothing
+      const user = new Client(() => lost.url, () => token, 'user'); // a user that an empty store does not know
       const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
       await load.kill(lost);
       rmSync(lost.dataDir, { recursive: true });
@@ -249,7 +254,8 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
       assert.match(String((await eventually(() => user.sql('SELECT COUNT(*) FROM c.large'))).http), /^(200|50[23])$/);
       await until(() => timesFilled(lost) > filled);
       await load.assertWhole();
-      // Never four voters: the old one is out before the new one comes in. A step is made again when the lead moves.
+      // There must never be four voters, so the old member is removed before the new one is added. A step can be
+      // repeated after a leader change.
       const said = new RegExp(`node ${index + 1} (is a member without a vote|is no member|votes)`);
       const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
         .flatMap((line) => said.exec(line)?.[1] ?? []);
@@ -259,7 +265,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   }
 });
 
-longTest('much is written while a server is away', { timeout: 4 * patience }, async (t) => {
+longTest('a node catches up after missing a large volume of writes', { timeout: 4 * patience }, async (t) => {
   const keep = Math.min(awayBytes / 8, 1024 * MB);
   const nodes = await startCluster(
     { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });
@@ -278,21 +284,21 @@ longTest('much is written while a server is away', { timeout: 4 * patience }, as
   assert.equal(timesFilled(late), 1);
 });
 
-describe('a single server', { timeout: 300_000 }, () => {
+describe('a standalone server', { timeout: 300_000 }, () => {
   async function startSingle(): Promise<Server> {
     const single = await Server.start({ config: { 'execution.writers': 3 } });
     await makeTables(single);
     return single;
   }
 
-  test('becomes a cluster of three by its configuration', async (t) => {
+  test('becomes a three-node cluster through a configuration change', async (t) => {
     const single = await startSingle();
     await writeLarge(single, 2 * MB);
-    await flushAll(single.root(), ['c.large']); // these rows are in a file beside the store
+    await flushAll(single.root(), ['c.large']); // these rows are now in a Parquet file outside RocksDB
     await writeLarge(single, MB);
     const users = await Promise.all(['ann', 'bob', 'eve', 'joe'].map((name) => single.createUser(name)));
     await Promise.all(users.map((user) => user.ok(`INSERT INTO c.large VALUES ('own', '${user.user}')`)));
-    await single.kill(); // its rows are in the store's own log
+    await single.kill(); // its latest rows are only in RocksDB's write-ahead log
     const nodes = await startCluster({ config: small, each: (id) => ({ dir: id === 2 ? single.dir : undefined }) });
     const load = new Load(nodes);
     t.after(() => load.stop());
@@ -312,7 +318,7 @@ describe('a single server', { timeout: 300_000 }, () => {
     await load.assertWhole();
   });
 
-  test('is not put together with the data of another one', async (t) => {
+  test('cannot be merged with the data of another standalone server', async (t) => {
     const [one, other] = [await startSingle(), await startSingle()];
     const digest = await other.root().value('SELECT digest FROM system.digests');
     await Promise.all([one.stop(), other.stop()]);
@@ -334,7 +340,7 @@ describe('a single server', { timeout: 300_000 }, () => {
     await nodes[2].start();
     await until(() => /node 3 has the data of a single server, and node \d is in a cluster/.test(logOf(nodes[2])));
     await nodes[2].stop();
-    await other.start(); // as it was
+    await other.start(); // its data must be unchanged
     assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);
     await other.stop();
   });

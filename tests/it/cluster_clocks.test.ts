@@ -1,4 +1,5 @@
-// A server of a cluster whose clock is wrong: it says so, does not lead, and nobody gets to see its time.
+// Tests a node whose clock is wrong. It must report the problem, must not become the leader, and must not expose its
+// own time to clients.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
@@ -12,7 +13,7 @@ import { Socket, type Ack, type Batch, type Change, type Message } from './lib/w
 
 const [second, day] = [1 / 3600, 24]; // in hours
 const kills = full ? 50 : 2;
-const clock = movedClock(); // of node 1, which founds the cluster
+const clock = movedClock(); // the clock of node 1, which creates the cluster
 let nodes: Server[];
 let ann: Client;
 let inserts: Inserts | undefined;
@@ -46,7 +47,7 @@ after(async () => {
   await Promise.all(nodes.map((n) => n.stop()));
 });
 
-test('a founder that is a day ahead says so, and serves by the time of the others', async () => {
+test('a founding node whose clock is a day ahead reports it and uses the cluster time', async () => {
   await says(/^1: The clock of server 1 is 86400\.\d s away from the majority's: it goes by theirs/);
   assert.match(nodes[0].log(), /the clock of this machine is 86\d{3}\.\d s ahead of the majority's/);
   await soon(() => annAt(nodes[0]).ok("INSERT INTO default.t VALUES (0, 'passed on') ON CONFLICT DO NOTHING"));
@@ -56,7 +57,7 @@ test('a founder that is a day ahead says so, and serves by the time of the other
   await assertNoRowIsAhead();
 });
 
-/** Adds what a live query at that server tells from a cursor on, and returns the next cursor. */
+/** Subscribes on `node` from the cursor `from`, adds the received row IDs to `seen`, and returns the next cursor. */
 async function follow(node: Server, from: string | undefined, seen: Set<number>): Promise<string> {
   const socket = await Socket.open(annAt(node));
   try {
@@ -99,7 +100,7 @@ for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a da
   });
 }
 
-test('when it is set right it can lead, and when it jumps meanwhile it hands over', async () => {
+test('a node can lead once its clock is corrected, and steps down if its clock jumps', async () => {
   clock.set(0);
   await says(/^$/);
   await makeLeader(nodes[0]);
@@ -117,7 +118,7 @@ test('when it is set right it can lead, and when it jumps meanwhile it hands ove
   await assertNoRowIsAhead();
 });
 
-test('a second off is a warning, and no more', async () => {
+test('a clock offset of one second causes only a warning', async () => {
   clock.set(-second);
   await says(/^1: The clock of server 1 is [01]\.\d s away from the majority's$/);
   await soon(() => assert.match(nodes[0].log(), /is [01]\.\d s behind the majority's: let NTP set it/));

@@ -1,4 +1,5 @@
-// Bounded commit work in a cluster: followers clear STREAM partitions, and a new leader finishes standing queries.
+// Tests commit work that exceeds its budget in a cluster: followers clear STREAM partitions, and a new leader finishes
+// the backlog of standing queries.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -27,7 +28,7 @@ test('followers clear a truncated STREAM partition', async () => {
   await untilRows(1);
 });
 
-test('a new leader publishes what the last one left of a large transaction', async () => {
+test('a new leader publishes the standing query changes that its predecessor left pending', async () => {
   const leader = await findLeader(nodes);
   await leader.root().all(`CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER');
     CREATE TOPIC public.q FROM QUERY (SELECT id FROM t)`);

@@ -1,4 +1,5 @@
-// A leader that falls silent while its connections last: a cable is pulled, or the machine hangs. Nobody waits for it.
+// Tests a node that stops responding while its connections stay open, as after a network failure or a hang. Other nodes
+// and clients must not wait for it.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, LogLevel } from '@kalamdb/client';
@@ -17,7 +18,7 @@ after(async () => {
   await Promise.all(nodes.map((n) => n.stop()));
 });
 
-/** Of an INSERT at another server, sent with a key as the leader fell silent. */
+/** Inserts a row through `node` with an idempotency key, so that the request can be retried on a new leader. */
 async function insert(node: Server, id: number): Promise<void> {
   const sql = `INSERT INTO default.t VALUES (${id})`;
   const reply = await node.root().post('/v1/api/sql', { sql }, { 'idempotency-key': `row ${id}` });
@@ -25,7 +26,7 @@ async function insert(node: Server, id: number): Promise<void> {
 }
 const ids = async (node: Server) => (await node.root().rows('SELECT id FROM default.t ORDER BY id')).flat();
 
-test('writes at the others do not wait for a leader that is cut off', { timeout: 40_000 }, async () => {
+test('writes on other nodes do not wait for an isolated leader', { timeout: 40_000 }, async () => {
   const leader = await findLeader(nodes);
   const others = nodes.filter((n) => n !== leader);
   links.isolate(nodes.indexOf(leader) + 1);
@@ -35,7 +36,7 @@ test('writes at the others do not wait for a leader that is cut off', { timeout:
   assert.deepEqual(await eventually(() => ids(leader), 30_000), [0, 1]);
 });
 
-test('nor for one that is stopped', { timeout: 40_000 }, async () => {
+test('writes on other nodes do not wait for a paused leader', { timeout: 40_000 }, async () => {
   const leader = await findLeader(nodes);
   const others = nodes.filter((n) => n !== leader);
   process.kill(leader.pid, 'SIGSTOP');
@@ -47,9 +48,9 @@ test('nor for one that is stopped', { timeout: 40_000 }, async () => {
   assert.deepEqual(await eventually(() => ids(leader), 30_000), [0, 1, 10, 11]);
 });
 
-test('an erasure that a cut-off leader could not commit can be asked of it again', { timeout: 90_000 }, async () => {
+test('an erasure that an isolated leader could not commit can be retried', { timeout: 90_000 }, async () => {
   const leader = nodes[0];
-  await makeLeader(leader, nodes[1]); // one that was stopped a moment ago may still believe that it leads
+  await makeLeader(leader, nodes[1]); // a node that was just paused may still consider itself the leader
   const drop = "DROP USER 'bob' IMMEDIATELY";
   await leader.createUser('bob');
   links.isolate(nodes.indexOf(leader) + 1);
@@ -60,14 +61,14 @@ test('an erasure that a cut-off leader could not commit can be asked of it again
   assert.match(await eventually(() => leader.root().message(drop), 30_000), /is being erased. Job ID/);
 });
 
-test('clients of a server that is cut off go on at another one', { timeout: 40_000 }, async () => {
+test('clients of an isolated node fail over to another node', { timeout: 40_000 }, async () => {
   const leader = await findLeader(nodes);
   const { token } = await leader.createUser('ann', 'dba');
   const cut = nodes.find((n) => n !== leader)!;
   const told: string[] = [];
   const client = createClient({
     url: [cut, leader].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
-    pingIntervalMs: 0, // it does not find out by itself
+    pingIntervalMs: 0, // no pings, so the client cannot detect the failure by itself
     onDisconnect: ({ message }) => told.push(message),
   });
   const watch = client.watch<{ id: number }>('SELECT id FROM default.t WHERE id >= 20 ORDER BY id');

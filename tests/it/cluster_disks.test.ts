@@ -1,4 +1,5 @@
-// Disks of a cluster that fill: nobody ends, what can go on does, and the rest by itself when there is room.
+// Tests a cluster whose disks fill up. No node may exit, operations that need no space must continue, and the others
+// must resume automatically when space is freed.
 import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -21,14 +22,16 @@ const count = (node: Server) => node.root().value('SELECT count(*) FROM default.
 const fullOnes = async (node: Server) =>
   (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
 
-let spare = 0; // ids of rows that are there to be deleted: -1, -2, …
+let spare = 0; // ID of the last spare row that was deleted; spare rows have the IDs -1, -2, ...
 async function deleteOne(node: Server): Promise<void> {
   const id = --spare;
   await soon(() => node.root().ok(`DELETE FROM default.t WHERE id = ${id}`));
   assert.deepEqual(await soon(() => node.root().rows(`SELECT id FROM default.t WHERE id = ${id}`)), []);
 }
 
-/** Fills all disks while the nodes are paused, so that the filler cannot take a reserve that a node releases. */
+/**
+ * Fills all disks while the nodes are paused, so that the filler file cannot take reserved space that a node releases.
+ */
 async function fillWhilePaused(): Promise<void> {
   nodes.forEach((node) => process.kill(node.pid, 'SIGSTOP'));
   try {
@@ -64,7 +67,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('a leader that is low hands over, and nothing is refused', async () => {
+  test('a leader that is low on space transfers leadership, and no write is rejected', async () => {
     const leader = await findLeader(nodes);
     inserts = new Inserts(nodes, 'default.t');
     await diskOf(leader).fill(low);
@@ -75,7 +78,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     assert.deepEqual(await fullOnes(await findLeader(nodes)), [idOf(leader)]);
   });
 
-  test('a server with nothing left passes reads on, starts, votes, and catches up', async () => {
+  test('a node with a full disk forwards reads, restarts, votes, and later catches up', async () => {
     const full = await findLeader(nodes);
     const applied = async (node: Server) =>
       Number(await node.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
@@ -111,7 +114,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await soon(async () => assert.deepEqual(await ready(full), { status: 'ready' }));
   });
 
-  test('where two are low, nothing is added, and rows are read and deleted', async () => {
+  test('if two nodes are low on space, writes fail but reads and deletes succeed', async () => {
     await Promise.all([disks[0].fill(low), disks[1].fill(low)]);
     await soon(async () => assert.equal(await findLeader(nodes), nodes[2]));
     for (const node of nodes) {
@@ -120,7 +123,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     }
   });
 
-  test('all three filled at once, under load: rows are read and deleted', async () => {
+  test('if all disks fill up at once under load, reads and deletes still succeed', async () => {
     const reserve = (node: Server) => statSync(join(node.dataDir, 'rocksdb.reserve')).size;
     await soon(() => assert.ok(nodes.every((n) => reserve(n) > 16 * mib)));
     inserts = new Inserts(nodes, 'default.t', 2000);
@@ -132,7 +135,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       await deleteOne(node);
     }
 
-    // The reserves are taken too. A new leader still gets its barrier.
+    // Use up the reserved space too. A new leader must still be able to commit its barrier entry.
     for (const node of nodes) {
       await soon(async () => {
         await Promise.all(disks.map((disk) => disk.fill()));
@@ -149,7 +152,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     }
   });
 
-  test('disks that fill and empty at random, while the stores write their files', async () => {
+  test('no write is lost when disks fill and empty at random while RocksDB writes files', async () => {
     const random = seeded('cluster disks');
     await soon(() => nodes[0].root().ok(
       "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
@@ -165,14 +168,15 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await inserts.check();
   });
 
-  test('its own rows fill the disks, and DROP TABLE makes room', async () => {
+  test('when table data fills the disks, DROP TABLE frees the space', async () => {
     const stored = (node: Server) => filesBelow(join(node.dataDir, 'rocksdb'))
       .reduce((sum, file) => sum + statSync(resolve(node.dataDir, 'rocksdb', file)).size, 0);
     await Promise.all(disks.map((disk) => disk.fill(80 * mib)));
     inserts = new Inserts(nodes, 'default.big', 500_000);
     await eventually(() => assert.ok(inserts!.refused.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
     await inserts.check();
-    await Promise.all(disks.map((disk) => disk.fill(low))); // what the logs have given back meanwhile
+    // fill the space that log truncation has freed in the meantime
+    await Promise.all(disks.map((disk) => disk.fill(low)));
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
     await eventually(() => assert.deepEqual(nodes.map(stored).filter((bytes) => bytes > 8 * mib), []), 120_000);
   });

@@ -1,6 +1,8 @@
-// docs/operating/cluster.md against three real servers. Each ```sql block runs in kalam and each ```sh block in a
-// shell, as scripts/test-pages.sh does with other pages: it must succeed, and print what a ```text block behind it has.
-// A new section needs nothing here, unless it begins with servers that are lost or new: then it has a scene below.
+// Runs the examples of docs/operating/cluster.md against three real nodes. Each ```sql block runs in kalam and each
+// ```sh block in a shell, as scripts/test-pages.sh does for other pages. A block must succeed, and must print the
+// contents of the ```text block that follows it, if there is one.
+//
+// A new section needs no change here, unless it assumes failed or new nodes. In that case, add it to `scenes`.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -27,10 +29,10 @@ const page = readFileSync(fileURLToPath(new URL('../../docs/operating/cluster.md
 const sections = page.split(/^## /m).map((text) => ({ heading: text.split('\n')[0], blocks: blocksOf(text) }));
 
 let nodes: Server[];
-/** Texts of the page, and what stands for them here. */
+/** Maps addresses and paths in the page to their values in this test. */
 const places = new Map<string, string>();
 
-/** What a section begins with, when it is not three servers that are well. They run last, in this order. */
+/** Setup for the sections that do not start from three healthy nodes. These sections run last, in this order. */
 const scenes: Record<string, () => Promise<void>> = {
   async 'How do I add a server, or take one out?'() {
     await nodes[1].kill();
@@ -78,13 +80,13 @@ describe('docs/operating/cluster.md', { concurrency: false }, () => {
     test(`${heading} (${blocks.length})`, async () => {
       await allAreWell();
       await scenes[heading]?.();
-      // A block runs only once, so there must be a leader by then.
+      // Blocks are not retried, so wait until there is a leader.
       await eventually(async () => nodes[0].alive() && await nodes[0].root().ok('CLUSTER REBALANCE'), 30_000);
       blocks.forEach(run);
     });
   }
 
-  test('has all its blocks and scenes found', () => {
+  test('every code block and every section with a setup is found', () => {
     const written = page.match(/^```(sql|sh)$/gm)!.length - (page.match(/^<!-- not tried/gm)?.length ?? 0);
     assert.equal(tried.flatMap(({ blocks }) => blocks).length, written);
     assert.deepEqual(tried.slice(-Object.keys(scenes).length).map(({ heading }) => heading), Object.keys(scenes));

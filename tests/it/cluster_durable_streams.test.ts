@@ -1,11 +1,11 @@
-// Durable streams on three servers: any of them takes any request, and a producer outlives the leader.
+// Tests durable streams in a cluster: every node accepts every request, and a producer survives a leader failure.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { CLOSE, producer, Streams } from './lib/durable.js';
 import { eventually } from './lib/random.js';
 
-test('written at one follower and read at the other, through the death of the leader', async () => {
+test('a stream written on one follower can be read on the other, across a leader failure', async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   const followers = nodes.filter((node) => node !== leader);
@@ -24,7 +24,7 @@ test('written at one follower and read at the other, through the death of the le
   const end = async () => Number(await ann.value("SELECT expires_at FROM system.streams WHERE path = 'used'"));
   await writer.create('used', 'a', { 'stream-ttl': '8' });
   const first = await end();
-  await eventually(async () => { // a read at a follower counts as a use
+  await eventually(async () => { // a read on a follower also extends the TTL
     await reader.read('used');
     assert.ok((await end()) > first);
   });
@@ -47,7 +47,7 @@ test('written at one follower and read at the other, through the death of the le
   }
   await events.ended;
   let text = events.text;
-  if (!events.closed) { // its server was without a leader for long
+  if (!events.closed) { // the read ended early because its node had no leader for too long
     events = await reader.follow(path, events.offset);
     await events.ended;
     text += events.text;

@@ -1,4 +1,5 @@
-// What each server of a cluster has of its own: what runs there, what it has to note, how fresh it is, its indexes.
+// Tests state that is local to each node of a cluster: running queries, transactions and subscriptions, audit and
+// session records, read staleness, and search indexes.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Agent, request } from 'node:http';
@@ -35,7 +36,7 @@ const everywhere = (sql: string, rows: unknown[][]) => eventually(async () => {
   }
 }, 30_000);
 
-describe('each server of a cluster', { concurrency: false }, () => {
+describe('each node of a cluster', { concurrency: false }, () => {
   before(async () => {
     const config = { 'cluster.lease_reads': false, 'cluster.replication_timeout_ms': 2000 };
     nodes = await startCluster({ config: { ...config, 'cluster.election_timeout_ms': 1500 } }, undefined, links);
@@ -48,7 +49,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('lists and kills the queries of all, as far as they are the user\'s', async () => {
+  test("lists and kills a user's own queries on all nodes", async () => {
     const bob = await nodes[0].createUser('bob');
     const running = ask(at(nodes[1]), { sql: FOREVER }, { 'x-request-id': 'long-one' });
     await everywhere("SELECT query_id, node_id FROM system.queries WHERE user_id = 'ann'", [['long-one', '2']]);
@@ -60,7 +61,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
       [[true]]);
   });
 
-  test('lists the transactions of all', async () => {
+  test('lists the transactions of all nodes', async () => {
     const { leader, others } = await roles();
     const reply = await at(others[0]).post('/v1/api/sql',
       { sql: 'BEGIN; INSERT INTO e.t VALUES (0)', keep_transaction: true });
@@ -69,7 +70,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     assert.equal((await ask(at(others[1]), { sql: 'ROLLBACK', transaction_id })).status, 200);
   });
 
-  test('takes live queries as another user, notes them, and lists and kills those of all', async () => {
+  test('audits live queries run as another user, and lists and kills them on all nodes', async () => {
     const sockets: Socket[] = [];
     for (const node of nodes) {
       const socket = await Socket.open(at(node, await nodes[0].createUser(`service${idOf(node)}`, 'service')));
@@ -89,17 +90,18 @@ describe('each server of a cluster', { concurrency: false }, () => {
     await Promise.all(sockets.map((s) => s.close()));
   });
 
-  test('tells the leader of the sessions that are used', async () => {
+  test('reports session activity to the leader', async () => {
     const { leader, others } = await roles();
     const cat = await leader.createUser('cat');
     const opened = Date.now();
-    await eventually(() => assert.ok(Date.now() > opened + 1000)); // uses are noted by the second
+    // activity is recorded with a resolution of one second
+    await eventually(() => assert.ok(Date.now() > opened + 1000));
     await at(others[0], cat).ok('SELECT 1');
     await eventually(async () => assert.equal(
       await leader.root().value("SELECT last_seen_at > opened_at FROM system.sessions WHERE user_id = 'cat'"), true));
   });
 
-  test('answers when X-Kalam-Node names it', async () => {
+  test('handles the requests that X-Kalam-Node addresses to it', async () => {
     const sql = 'SELECT node_id FROM system.cluster WHERE is_self';
     for (const [i, node] of nodes.entries()) {
       for (const named of ['1', '2', '3']) {
@@ -115,8 +117,9 @@ describe('each server of a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('tells a stranger whom it cannot pass on nothing of the request before', async () => {
-    const agent = new Agent({ keepAlive: true, maxSockets: 1 }); // so that the same loop takes both
+  test('does not leak the previous request to an unauthenticated client if forwarding fails', async () => {
+    // one connection, so both requests use the same event loop
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 });
     const details = async (headers: Record<string, string>) => {
       const sent = request(`${nodes[0].url}/v1/api/sql`,
         { method: 'POST', agent, headers: { 'content-type': 'application/json', ...headers } });
@@ -128,7 +131,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     agent.destroy();
   });
 
-  test('answers while it is cut off only those who take old data, and is left out of lists', async () => {
+  test('serves only stale reads while isolated, and does not block cluster-wide listings', async () => {
     const { leader, others: [away] } = await roles();
     const sql = 'SELECT id FROM e.t WHERE id >= 100';
     const client = createClient({ url: away.url, auth: Auth.jwt(ann.token) });
@@ -140,14 +143,14 @@ describe('each server of a cluster', { concurrency: false }, () => {
     assert.equal((await client.queryAll(sql, [], { maxStalenessMs: 600_000 })).length, 1);
     const [recent] = await Promise.all([ask(at(away), { sql, max_staleness_ms: 1 }),
       leader.root().ok('SELECT * FROM system.live'), away.root().ok('SELECT * FROM system.queries')]);
-    assert.notDeepEqual(recent.rows, [[100]]); // an error, or the leader's answer
+    assert.notDeepEqual(recent.rows, [[100]]); // the response is either an error or the leader's result
     assert.equal((await ask(at(away), { sql, max_staleness_ms: -2 })).status, 400);
     links.heal();
     await eventually(async () => assert.equal((await ask(at(away), { sql, max_staleness_ms: 500 })).rows?.length, 2));
     await client.disconnect();
   });
 
-  test('without lease_reads, a leader that is cut off answers no read from that moment on', async () => {
+  test('without lease_reads, stops serving reads as soon as it is an isolated leader', async () => {
     const { leader } = await roles();
     links.isolate(idOf(leader));
     assert.equal((await ask(at(leader), { sql: 'SELECT id FROM e.t' })).status, 503);
@@ -155,7 +158,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     await eventually(() => Promise.all(nodes.map((n) => at(n).ok('DELETE FROM e.t WHERE TRUE'))), 30_000);
   });
 
-  test('searches by text and vector indexes, also after the lead has moved', { timeout: 300_000 }, async () => {
+  test('uses text and vector indexes, also after a leader change', { timeout: 300_000 }, async () => {
     const vector = () => `[${Array.from({ length: 4 }, () => random.next().toFixed(4))}]`;
     const root = nodes[0].root();
     let n = 0;
@@ -166,7 +169,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     const rowsRead = async (node: Server, sql: string, params?: unknown[]) =>
       Number(/Rows read: (\d+)/.exec(String(await node.root().rows(`EXPLAIN ANALYZE ${sql}`, params)))?.[1]);
     const check = async (node: Server, gone: number[]) => {
-      await eventually(async () => { // the searches themselves have the indexes extended
+      await eventually(async () => { // the searches themselves trigger the index updates
         assert.ok(await rowsRead(node, text) < 300 && await rowsRead(node, near, [vector()]) < 1000);
       }, 60_000);
       const rare = Array.from({ length: n / 500 }, (_, i) => (i + 1) * 500).filter((id) => !gone.includes(id));

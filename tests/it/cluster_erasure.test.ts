@@ -1,5 +1,5 @@
-// Erasure in a cluster: when the receipt is done, no file of any server's data directory holds a byte of what the user
-// stored.
+// Tests erasure in a cluster. When the erasure is reported as done, no file in any node's data directory may contain
+// the user's data.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -19,20 +19,23 @@ let nodes: Server[];
 const at = (node: Server, user: Client) => new Client(() => node.url, () => user.token, 'user');
 const nameOf = (node: Server) => `server ${nodes.indexOf(node) + 1}`;
 
-/** What a user has stored: bytes that nothing compresses, and a word for places that keep texts as they are. */
+/** A user's marker data: incompressible bytes, and a word for locations that store strings verbatim. */
 class Canary {
   readonly bytes = randomBytes(96);
   readonly word = `canary${randomBytes(12).toString('hex')}`;
   constructor(readonly id: string, readonly user: Client) {}
 
-  /** The files of a data directory that have it, in their content or their name, or are in a folder of the user. */
+  /** Returns the node's files that contain the marker in their content or name, or that are in the user's directory. */
   foundAt(node: Server): string[] {
     return filesWith(node.dataDir, (content, path) => path.includes(this.word) || path.includes(`/${this.id}/`) ||
       content.includes(this.word) || content.includes(this.bytes.subarray(16, 48)));
   }
 }
 
-/** Hot, archived and replaced rows, keys, messages, an upload, an export, and copies in every server's cache. */
+/**
+ * Creates a user and stores the marker in hot, archived and replaced rows, keys, topic messages, an upload, an export,
+ * and every node's cache.
+ */
 async function plant(id: string): Promise<Canary> {
   const leader = await findLeader(nodes);
   const c = new Canary(id, await leader.createUser(id));
@@ -85,7 +88,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('reaches every byte of every server, while others write', async () => {
+  test("removes all of the user's data from every node during concurrent writes", async () => {
     const ann = await plant('ann');
     const graphs = (node: Server) => filesBelow(join(node.dataDir, 'vectors'));
     await at(nodes[0], ann.user).ok(
@@ -107,7 +110,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     assert.deepEqual(nodes.map(graphs), [[], [], []]);
   });
 
-  test('takes rows and files out of shared tables at every server, whose subscribers hear of it', async () => {
+  test('removes rows and files from SHARED tables on every node, and notifies subscribers', async () => {
     const root = (await findLeader(nodes)).root(), dan = new Canary('dan', await nodes[0].createUser('dan'));
     await root.all(`CREATE TABLE e.posts (id INT PRIMARY KEY, sender TEXT DEFAULT CURRENT_USER(), doc FILE)
         WITH (OWNER_COLUMN = 'sender');
@@ -117,7 +120,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
       { doc: new File([dan.bytes], 'dans.bin') });
     await flush(root, 'e.posts');
     await dan.user.ok('INSERT INTO e.posts (id) VALUES (3)');
-    await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // now each of them knows it
+    await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // waits until every node knows the table
     const copies = nodes.map((n) => new Copy(at(n, stays.user), 'c', 'SELECT * FROM e.posts'));
     await Promise.all(copies.map((c) => c.connect()));
     await root.ok("DROP USER 'dan' IMMEDIATELY");
@@ -130,14 +133,15 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('names a server that is away, and ends when it is back, under another leader', async () => {
+  test('reports a node that is down, and completes under a new leader when it returns', async () => {
     const bob = await plant('bob');
     const leader = await findLeader(nodes);
     const [other, away] = nodes.filter((n) => n !== leader);
     await away.kill();
     await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
     await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(away)]), patience);
-    for (const node of [leader, other]) { // logs wait for the third, and stores have names of files for it
+    for (const node of [leader, other]) {
+      // The Raft logs are retained for the third node, and RocksDB keeps file names for it.
       assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
     }
     await leader.restart();
@@ -145,11 +149,11 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await assertErased(bob);
   });
 
-  test('leaves a cluster that can fill an empty server, and all that others have', async () => {
+  test("preserves other users' data and the ability to restore an empty node", async () => {
     const lost = nodes[0];
     await lost.kill();
     rmSync(lost.dataDir, { recursive: true });
-    const left = join(lost.dataDir, 'exports', 'ann'); // by whoever emptied it
+    const left = join(lost.dataDir, 'exports', 'ann'); // a file that was overlooked when the node was wiped
     mkdirSync(left, { recursive: true });
     writeFileSync(join(left, 'old.zip'), '');
     await lost.start();

@@ -1,4 +1,5 @@
-// Archived rows, uploads and exports in a cluster whose servers have a folder each, or one for all.
+// Tests archived rows, uploads and exports in a cluster whose nodes have either separate storage directories or a
+// shared one.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -30,7 +31,7 @@ async function roles(): Promise<Server[]> {
   return [leader, ...nodes.filter((n) => n !== leader)];
 }
 
-/** Every server has the same files, and knows that it lacks none. */
+/** Waits until all nodes have the same files and report none as missing. Returns the files. */
 async function settled(): Promise<string[]> {
   return await eventually(async () => {
     assert.deepEqual(await nodes[0].root().rows('SELECT files_missing FROM system.cluster'), [['0'], ['0'], ['0']]);
@@ -74,7 +75,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       'storage.cold_cache_bytes': 0,
       'storage.resident_bytes': 0,
       'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
-      'flush.check_interval_seconds': 1, // files that are no longer needed go then, too
+      'flush.check_interval_seconds': 1, // obsolete files are deleted at the same interval
     } });
     const [leader] = await roles();
     await leader.root().all(`CREATE NAMESPACE f;
@@ -86,7 +87,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('an upload through a follower is on two disks when it is answered, and comes from every server', async () => {
+  test('an upload through a follower is acknowledged on two disks and served by every node', async () => {
     const [, follower] = await roles();
     await attach(follower, 1, first);
     assert.ok(nodes.filter((n) => stored(n).length === 1).length >= 2);
@@ -95,7 +96,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('archived rows lie in the folder of each server, with their manifest', async () => {
+  test('archived rows and their manifest are stored on every node', async () => {
     const [, follower] = await roles();
     await archive(follower, 'f.notes', 0);
     await archive(follower, 'f.notes', 100);
@@ -111,7 +112,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       assert.match(await (await fetch(`${follower.url}/metrics`)).text(), /^kalamdb_cluster_files_missing 0$/m));
   });
 
-  test('a file that is lost is fetched when it is needed, and never from a damaged replica', async () => {
+  test('a lost file is fetched on demand, and never from a corrupt replica', async () => {
     const [leader, a, b] = await roles();
     const lose = (node: Server) => stored(node).filter((path) => !path.endsWith('.json'))
       .forEach((path) => rmSync(join(folderOf(node), path)));
@@ -131,7 +132,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a server that was away gets what is new, and loses what is gone or belongs to nothing', async () => {
+  test('a returning node fetches new files and deletes obsolete and orphaned ones', async () => {
     const [leader, , away] = await roles();
     const stray = join(dirname(parquetOf(away)[0]), 'batch-7.parquet'), foreign = 'reports/2026.parquet';
     await away.stop();
@@ -160,7 +161,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('nothing is written to a disk that is not mounted, and nothing is taken without a majority', async () => {
+  test('nothing is written to an unmounted disk, and an upload fails without a quorum', async () => {
     const [leader, ...followers] = await roles();
     for (const node of followers) {
       renameSync(folderOf(node), `${folderOf(node)}-away`);
@@ -177,7 +178,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.equal((await settled()).length, 4);
   });
 
-  test('files and exports outlive their leader', async () => {
+  test('files and exports survive a leader failure', async () => {
     const [gone, ...left] = await roles();
     const last = randomBytes(100_000);
     await attach(gone, 3, last);
@@ -196,7 +197,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a restore puts its files on every server', async () => {
+  test('a restore replicates its files to every node', async () => {
     const [leader] = await roles();
     const backup = join(makeTempDir(), 'b');
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
@@ -207,7 +208,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had)), patience);
   });
 
-  test('no query fails, and no file is left, while files are replaced and leaders are killed', async () => {
+  test('no query fails and no file leaks while files are replaced and leaders are killed', async () => {
     const [leader] = await roles();
     const had = await settled();
     await leader.root().ok("CREATE TABLE f.many (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
@@ -220,7 +221,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     const readers = nodes.map(async (node) => {
       while (!done) {
         await pace();
-        const expected = least, reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // it is dead
+        const expected = least, reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // is down
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');
         }
@@ -254,7 +255,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(nodes.map(stored), [had, had, had]), 4 * patience);
   });
 
-  test('a folder that all servers mount has each file once', async () => {
+  test('a directory that all nodes share contains each file only once', async () => {
     const [leader, follower] = await roles();
     const shared = makeTempDir();
     await leader.root().all(`CREATE STORAGE nfs TYPE filesystem BASE_DIRECTORY '${shared}';
@@ -269,7 +270,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.ok(existsSync(shared));
   });
 
-  test('a file stays for as long as a query at a follower may read it', async () => {
+  test('a file is retained while a query on a follower can still read it', async () => {
     const [leader, follower] = await roles();
     const store = await startGcs();
     const proxy = await TroubledStore.start(String(store.config.endpoint));
@@ -281,7 +282,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       await archive(leader, 'f.far', 100);
       const reads = proxy.reads;
       await proxy.make({ kind: 'stall' }, 1);
-      const slow = as(follower).rows('SELECT v FROM f.far'); // has the first of two files on its way
+      const slow = as(follower).rows('SELECT v FROM f.far'); // stalls while downloading the first of two files
       await eventually(() => assert.ok(proxy.reads > reads));
       await compact(leader.root(), 'f.far');
       assert.equal(store.gcs.objects.size, 4);

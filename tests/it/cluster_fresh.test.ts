@@ -1,4 +1,4 @@
-// A server that lags behind answers nothing from the past: it waits for what the cluster has committed.
+// Tests that a lagging node never returns stale results: it first waits for everything that the cluster has committed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -21,18 +21,18 @@ after(async () => {
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-/** The late server hears of what `commit` does only after `ask` has reached it. */
+/** Runs `commit`, and withholds its log entries from the lagging node until `request` has been sent to that node. */
 async function lagging<T, U>(commit: () => Promise<T>, ask: (committed: T) => Promise<U>): Promise<U> {
   links.isolate(nodes.indexOf(late) + 1, { speaks: true });
   const answer = ask(await commit());
-  await Promise.race([answer, sleep(200)]); // an answer from the past would be there by now
+  await Promise.race([answer, sleep(200)]); // a stale response would have arrived by now
   links.heal();
   return await answer;
 }
 const atLate = ({ token, user }: Client) => new Client(() => late.url, () => token, user);
 const types = (messages: Message[]) => messages.map(({ type }) => type);
 
-test('a user who was just made is known', async () => {
+test('a lagging node authenticates a user who was just created', async () => {
   const socket = await Socket.open(late.root(), { header: false });
   const [me, other] = await lagging(() => leader.createUser('ann'), (ann) => {
     socket.send({ type: 'authenticate', method: 'jwt', token: ann.token });
@@ -46,14 +46,14 @@ test('a user who was just made is known', async () => {
   await Promise.all([socket.close(), other.close()]);
 });
 
-test('a user who was just dropped reads nothing', async () => {
+test('a lagging node rejects a user who was just dropped', async () => {
   const bob = atLate(await leader.createUser('bob'));
-  await late.root().ok('SELECT 1'); // it knows him
+  await late.root().ok('SELECT 1'); // waits until the node knows bob
   await bob.ok('SELECT 1');
   assert.equal((await lagging(() => leader.root().ok("DROP USER 'bob'"), () => bob.sql('SELECT 1'))).http, 401);
 });
 
-test('a live query finds a new table, and sync comes behind a write through another server', async () => {
+test('a live query finds a new table, and sync waits for a write made on another node', async () => {
   const socket = await Socket.open(late.root());
   await lagging(() => leader.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')"), () => {
     socket.subscribe('t', 'SELECT id FROM default.t');
@@ -70,7 +70,7 @@ test('a live query finds a new table, and sync comes behind a write through anot
   await socket.close();
 });
 
-test('messages that wait have a limit', async () => {
+test('a WebSocket is closed if too many messages queue up while the node lags', async () => {
   const socket = await Socket.open(late.root(), { header: false });
   links.isolate(nodes.indexOf(late) + 1, { speaks: true });
   for (let i = 0; i < 10; i++) {

@@ -1,4 +1,4 @@
-// The lead moves, again and again, in the middle of work that takes several commits.
+// Tests repeated leadership changes during operations that span several commits.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster, untilWhole } from './lib/cluster.js';
@@ -13,7 +13,10 @@ let nodes: Server[];
 
 const stepDown = () => eventually(() => nodes[0].root().ok('CLUSTER STEPDOWN'), patience);
 
-/** Sent through a follower, which repeats a request of which nothing has happened. The lead moves when `begun` says. */
+/**
+ * Sends `sql` through a follower, which retries a request only if it has had no effect. Makes the leader step down as
+ * soon as the query `begun` returns a row.
+ */
 async function interrupted(sql: string, begun: string): Promise<Reply> {
   const leader = await findLeader(nodes);
   let done = false;
@@ -25,7 +28,7 @@ async function interrupted(sql: string, begun: string): Promise<Reply> {
   return await reply;
 }
 
-describe('handovers in the middle of work', { concurrency: false }, () => {
+describe('leadership changes during an operation', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster();
     await untilWhole(nodes);
@@ -37,7 +40,7 @@ describe('handovers in the middle of work', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('short writes without a key notice nothing', async () => {
+  test('short writes without an idempotency key never fail with NOT_LEADER', async () => {
     let [id, moves] = [ROWS, 0];
     await Promise.all([...nodes, ...nodes].map(async (node) => {
       while (moves < 6) {
@@ -48,13 +51,13 @@ describe('handovers in the middle of work', { concurrency: false }, () => {
     await nodes[0].root().ok(`DELETE FROM h.t WHERE id > ${ROWS}`);
   });
 
-  test('CREATE INDEX does not run into its own index', async () => {
+  test('an interrupted CREATE INDEX does not conflict with its own index', async () => {
     const reply = await interrupted('CREATE INDEX by_v ON h.t (v)',
       "SELECT 1 FROM system.indexes WHERE index_name = 'by_v'");
     assert.ok([200, 503].includes(reply.http), JSON.stringify(reply.error));
   });
 
-  test('CREATE TABLE AS does not take its own empty table for success', async () => {
+  test('an interrupted CREATE TABLE AS does not report its empty table as a success', async () => {
     const reply = await interrupted("CREATE TABLE IF NOT EXISTS h.copy WITH (TYPE = 'SHARED') AS SELECT * FROM h.t",
       "SELECT 1 FROM system.tables WHERE table_name = 'copy'");
     if (reply.http === 200) {
@@ -64,8 +67,8 @@ describe('handovers in the middle of work', { concurrency: false }, () => {
     }
   });
 
-  test('a job is not given up as if it had ended its servers', async () => {
-    await eventually(async () => // a process of the same age as the job may be a new one
+  test('a job that is interrupted by leadership changes is not treated as causing crashes', async () => {
+    await eventually(async () => // a process as young as the job could be mistaken for a restarted one
       assert.ok(Number(await nodes[0].root().value('SELECT MIN(uptime_seconds) FROM system.cluster')) >= 2), patience);
     const id = jobOf(await eventually(() => nodes[0].root().message('STORAGE FLUSH TABLE h.t'), patience))!;
     for (let i = 0; i < 8; i++) {
@@ -75,7 +78,7 @@ describe('handovers in the middle of work', { concurrency: false }, () => {
     assert.ok(['completed', 'skipped'].includes(String(job.status)), JSON.stringify(job));
   });
 
-  test('JOIN refuses the address of a member', async () => {
+  test('CLUSTER JOIN rejects the address of an existing member', async () => {
     const rpc = await nodes[1].root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
     await eventually(() =>
       nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} http://nowhere`, undefined, /is the address of node 2/), patience);

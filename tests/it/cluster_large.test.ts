@@ -1,5 +1,5 @@
-// Large things through a follower: COPY, kalam import, long writes, restores. KL_IT_SCALE=100: over 1 GB, which
-// must not cause an election or use much memory.
+// Tests large operations sent through a follower: COPY, kalam import, large writes and restores. With KL_IT_SCALE=100
+// the data exceeds 1 GB, which must not cause an election or high memory use.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -14,11 +14,11 @@ import { jobOf } from './lib/cold.js';
 import { eventually, full, sleep } from './lib/random.js';
 import { cleanEnv, cliBinary, type Server } from './lib/server.js';
 
-const rows = (full ? 1100 : 12) * 1000; // of 1,000 bytes
-const some = Math.min(rows / 2, 90_000); // that one statement writes
+const rows = (full ? 1100 : 12) * 1000; // each row has about 1,000 bytes
+const some = Math.min(rows / 2, 90_000); // number of rows that a single statement writes
 const patience = full ? 1_800_000 : 120_000;
 
-const noise = randomBytes(1 << 20).toString('base64'); // which the store cannot compress
+const noise = randomBytes(1 << 20).toString('base64'); // random data that the store cannot compress
 function lines(from: number, to: number): string {
   let all = '';
   for (let id = from; id < to; id++) {
@@ -33,8 +33,8 @@ function* pieces(n: number): Generator<string> {
   }
 }
 
-describe('large things through a follower', { concurrency: false }, () => {
-  let nodes: Server[]; // the first one follows, and stays up
+describe('large operations through a follower', { concurrency: false }, () => {
+  let nodes: Server[]; // the first node is always a follower and stays up
   const root = () => nodes[0].root();
   const lead = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
   const count = (table: string, at = nodes[0]) =>
@@ -44,7 +44,7 @@ describe('large things through a follower', { concurrency: false }, () => {
   const jobRow = async (id: string) => (await root().objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`))[0];
   async function completed(id: string): Promise<void> {
     const job = await eventually(async () => {
-      await sleep(50); // between two looks
+      await sleep(50); // polling interval
       const row = await jobRow(id);
       assert.ok(row.finished_at, JSON.stringify(row));
       return row;
@@ -52,7 +52,8 @@ describe('large things through a follower', { concurrency: false }, () => {
     assert.equal(job.status, 'completed', JSON.stringify(job));
   }
   const run = async (sql: string) => await completed(jobOf(await root().message(sql))!);
-  // A busy machine elects by chance, so that is looked at with the full size alone.
+  // Runs `work` and checks that the nodes then have the same data. Elections and peak memory are checked only at full
+  // scale, because a busy machine can cause spurious elections.
   async function calmly(t: TestContext, mostMb: number, work: () => Promise<void>): Promise<void> {
     await lead(2);
     const was = await term();
@@ -84,7 +85,7 @@ describe('large things through a follower', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('COPY in one request', (t) => calmly(t, 500, async () => {
+  test('a large COPY succeeds in one request', (t) => calmly(t, 500, async () => {
     const sql = encodeURIComponent('COPY l.copied FROM STDIN WITH (FORMAT csv)');
     const sent = request(`${nodes[0].url}/v1/api/copy?sql=${sql}`,
       { method: 'POST', headers: { authorization: `Bearer ${root().token}`, 'content-type': 'text/csv' } });
@@ -94,13 +95,13 @@ describe('large things through a follower', { concurrency: false }, () => {
     assert.equal(await count('l.copied'), rows);
   }));
 
-  test('INSERT of a query, and UPDATE, each in one commit', (t) => calmly(t, 1500, async () => {
+  test('a large INSERT ... SELECT and UPDATE each commit at once', (t) => calmly(t, 1500, async () => {
     await root().ok(`EXECUTE AS USER 'ann' (INSERT INTO l.own SELECT id, v FROM l.copied WHERE id < ${some})`);
     await root().ok(`UPDATE l.copied SET v = upper(v) WHERE id < ${some}`);
     assert.equal(await count(`l.copied WHERE id < ${some} AND v = upper(v)`, nodes[2]), some);
   }));
 
-  test('a backup, and the restore of one user by another leader', async (t) => {
+  test('a different leader restores one user from a large backup', async (t) => {
     await lead(3);
     await run("BACKUP DATABASE TO 'all'");
     await root().ok("EXECUTE AS USER 'ann' (DELETE FROM l.own WHERE id > 0)");
@@ -108,7 +109,7 @@ describe('large things through a follower', { concurrency: false }, () => {
     assert.equal(await root().value("EXECUTE AS USER 'ann' (SELECT COUNT(*) FROM l.own)"), String(some));
   });
 
-  test('kalam import, while one leader is stopped and the next is killed', async () => {
+  test('kalam import completes although one leader is restarted and the next is killed', async () => {
     const n = 2 * some;
     const kalam = spawn(cliBinary, ['-p', String(nodes[0].port), 'import', '-', 'l.imported', '--format', 'csv'],
       { cwd: nodes[0].dir, env: cleanEnv(nodes[0].dir), stdio: ['pipe', 'ignore', 'pipe'] });
@@ -118,7 +119,7 @@ describe('large things through a follower', { concurrency: false }, () => {
     await eventually(async () => assert.ok(await count('l.imported') > 0), patience);
     await nodes[1].restart();
     await lead(3);
-    process.kill(nodes[2].pid, 'SIGSTOP'); // so that it dies with a request
+    process.kill(nodes[2].pid, 'SIGSTOP'); // pause it, so that it is killed with a request in flight
     kalam.stdin.end(lines(some, n));
     await findLeader(nodes.slice(0, 2));
     await nodes[2].kill();
@@ -128,7 +129,7 @@ describe('large things through a follower', { concurrency: false }, () => {
     await assertSameData(nodes, patience);
   });
 
-  test('RESTORE DATABASE is seen whole or not at all, though the leader dies', async () => {
+  test('RESTORE DATABASE is atomic even if the leader is killed', async () => {
     await root().all('DROP TABLE l.copied; CREATE SHARED TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT)');
     await lead(2);
     const imported = await count('l.imported'), seen = new Set<string>();
@@ -136,15 +137,15 @@ describe('large things through a follower', { concurrency: false }, () => {
       root().rows('SELECT (SELECT COUNT(*) FROM l.copied), (SELECT COUNT(*) FROM l.imported)'), patience)));
     const entries = async () => Number(await root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
     const begun = await entries(), job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
-    while (await entries() < begun + 4 + rows / 6000) { // a third of the rows, at 2 MB an entry
-      await sleep(5); // between two looks
+    while (await entries() < begun + 4 + rows / 6000) { // a third of the rows, at 2 MB per entry
+      await sleep(5); // polling interval
     }
     await nodes[1].kill();
     await look();
     await nodes[1].start();
     while (!(await eventually(() => jobRow(job), patience)).finished_at) {
       await look();
-      await sleep(50); // between two looks
+      await sleep(50); // polling interval
     }
     await completed(job);
     await look();

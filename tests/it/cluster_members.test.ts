@@ -1,4 +1,5 @@
-// CLUSTER …: the lead moves, servers join and leave, and what kalam and the system relations say of it.
+// Tests the CLUSTER statements for leadership and membership changes, and what kalam and the system tables report about
+// them.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';
@@ -13,7 +14,7 @@ const config = { 'cluster.election_timeout_ms': 1000 };
 let nodes: Server[];
 const idOf = (node: Server) => nodes.indexOf(node) + 1;
 
-/** Of each server that is known there: "1 active". */
+/** Returns a string such as "1 active" for each member that the node `at` knows. */
 async function statuses(at: Server): Promise<unknown[]> {
   return (await at.root().rows("SELECT node_id || ' ' || status FROM system.cluster ORDER BY node_id")).flat();
 }
@@ -34,7 +35,7 @@ function kalam(at: Server, ...args: string[]): { status: number | null; text: st
 const rpcOf = async (node: Server) =>
   await node.root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
 
-describe('the servers of a cluster', { concurrency: false }, () => {
+describe('cluster membership', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({ config });
     await allActive([1, 2, 3]);
@@ -43,7 +44,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.alive() && n.stop()));
   });
 
-  test('hand the lead to the one that is named, whichever is asked', async () => {
+  test('TRANSFER LEADER moves leadership to the named node, through any node', async () => {
     for (const [asked, id] of [[0, 2], [0, 3], [2, 1], [0, 1]]) {
       assert.deepEqual(await eventually(() => nodes[asked].root().objects(`CLUSTER TRANSFER LEADER ${id}`)), [{
         action: 'transfer-leader', group_id: 'meta', success: true, error: null, snapshot_index: null,
@@ -56,7 +57,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     assert.ok(audit.flat().includes('CLUSTER TRANSFER LEADER 3'), JSON.stringify(audit));
   });
 
-  test('elect another one when the leader steps down', async () => {
+  test('STEPDOWN and TRIGGER ELECTION make another node the leader', async () => {
     for (const sql of ['CLUSTER STEPDOWN', 'CLUSTER TRIGGER ELECTION', 'cluster trigger-election']) {
       const old = await findLeader(nodes);
       const [row] = await eventually(() => old.root().objects(sql));
@@ -65,7 +66,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('take CLUSTER statements from administrators only, and say how they are written', async () => {
+  test('CLUSTER statements require an administrator, and errors show the correct syntax', async () => {
     const root = nodes[0].root();
     const ann = await eventually(() => nodes[0].createUser('ann', 'service'));
     await ann.fail('CLUSTER STEPDOWN', 'PERMISSION_DENIED', /Admin privileges .* cluster operations/);
@@ -77,7 +78,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await root.fail('BEGIN; CLUSTER STEPDOWN; COMMIT', undefined, /cluster is not allowed in a transaction/);
   });
 
-  test('are shown and led by kalam', async () => {
+  test('kalam shows the cluster, transfers leadership and checks whether a node can stop', async () => {
     assert.match(kalam(nodes[1], 'cluster').text, /node_id[^]*leader[^]*\(3 rows\)/);
     assert.match(kalam(nodes[1], '-c', '\\cluster list groups').text, /group_type[^]*user_data/);
     await eventually(() => assert.equal(kalam(nodes[1], '-c', '\\cluster transfer-leader 3').status, 0));
@@ -87,7 +88,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     assert.equal(kalam(nodes[0], 'cluster', 'can-stop', '9').status, 1);
   });
 
-  test('name both machines that have one node id, also when one is a copy of the other', async () => {
+  test('a duplicate node ID is logged with both addresses, even for a copied data directory', async () => {
     await nodes[2].stop();
     const copy = makeTempDir();
     cpSync(nodes[2].dataDir, join(copy, 'data'), { recursive: true });
@@ -103,7 +104,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('take no server more, and lose no other, while one is away', async () => {
+  test('while a node is down, no node can join and no other node can be removed or stopped', async () => {
     await makeLeader(nodes[0]);
     await nodes[0].root().all("CREATE NAMESPACE m; CREATE TABLE m.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
       'INSERT INTO m.t VALUES (1)');
@@ -120,7 +121,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await eventually(() => assert.match(node.log(), /is not in cluster.peers of node 1: it joins by CLUSTER JOIN 4 /));
   });
 
-  test('put a server that no configuration names in the place of a removed one', async () => {
+  test('a node that no configuration lists can replace a removed node', async () => {
     const four = nodes[3];
     await eventually(() => nodes[2].root().ok('CLUSTER REMOVE 2'));
     const rpc = await rpcOf(four);
@@ -132,18 +133,18 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     assert.deepEqual(await four.root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2]]);
   });
 
-  test('find that one again after all were restarted, and tell the removed one', async () => {
+  test('the new member is found after a full restart, and the removed node is notified', async () => {
     const three = [nodes[0], nodes[2], nodes[3]];
     await Promise.all(three.map((n) => n.kill()));
     await Promise.all(three.map((n) => n.start()));
     await allActive([1, 3, 4]);
-    await nodes[1].start().catch(() => undefined); // it may end before it listens
+    await nodes[1].start().catch(() => undefined); // the node may exit before it starts listening
     assert.equal((await nodes[1].wait()).code, 1);
     assert.match(nodes[1].log(), /node 2 was removed from the cluster/);
     await assert.rejects(nodes[1].start(), /kalamdb-server: node 2 was removed from the cluster.*CLUSTER JOIN 2/);
   });
 
-  test('keep a removed one out though it is emptied and configured, until it is told to join', async () => {
+  test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
     await eventually(() => assert.match(nodes[1].log(), /it refuses: node 2 was removed from the cluster of/), 30_000);
@@ -153,7 +154,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await allActive([1, 2, 3, 4]);
   });
 
-  test('remove the leader, which hands over first', async () => {
+  test('a leader that is removed transfers leadership first', async () => {
     await makeLeader(nodes[3]);
     await nodes[3].root().ok('CLUSTER REMOVE 4');
     assert.equal((await nodes[3].wait()).code, 1);
@@ -162,8 +163,8 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     assert.deepEqual(await nodes[1].root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2], [3]]);
   });
 
-  // Each join waits for nine seconds.
-  longTest('keep no place for servers that were to join and never answered', async () => {
+  // This test is long because each join waits nine seconds for a response.
+  longTest('failed joins of unreachable nodes do not use up member slots', async () => {
     const root = (await findLeader(nodes)).root();
     await Promise.all([11, 12, 13, 14, 15, 16, 17].map((id) =>
       root.fail(`CLUSTER JOIN ${id} 127.0.0.1:${id} http://127.0.0.1:${id}`, undefined, /cannot join/)));

@@ -24,9 +24,9 @@ function snapshot(node: Server): () => void {
   };
 }
 
-/** Starts the node, and expects it to exit with this explanation and to reject the next start. */
+/** Starts the node, and checks that it exits with this explanation and then cannot be started again. */
 async function assertRetires(node: Server, explanation: RegExp): Promise<void> {
-  await node.start().catch(() => undefined); // it may exit before it is ready
+  await node.start().catch(() => undefined); // the node may exit before it is ready
   await eventually(() => assert.ok(!node.alive()), 60_000);
   assert.equal((await node.wait()).code, 1, node.log());
   assert.match(node.log(), explanation);
@@ -72,7 +72,7 @@ test('a follower retries a forwarded request if the name lookup cannot start', a
   assert.equal(await follower.root().value('SELECT count(*) FROM system.nodes'), '3');
 });
 
-test('a follower repeats a request because of its error code, and not because of data in the response', async () => {
+test('a follower decides whether to retry by the error code, not by data in the response', async () => {
   const [, follower] = await roles();
   const failure = (code: string) =>
     ({ status: 'error', results: [{ rows: [['NOT_LEADER', 'COMMIT_UNKNOWN']] }], error: { code, message: 'x' } });
@@ -118,7 +118,7 @@ test('a follower that has lost acknowledged entries stops, and rejoins when it i
   assert.deepEqual([await ids(follower), await ids(other)], [[1, 2], [1, 2]]);
 });
 
-test('a crashed node that has rows which the new leader lacks stops and keeps them', async () => {
+test('a crashed node with rows that the new leader lacks stops and preserves those rows', async () => {
   const [leader, restored, behind] = await roles();
   await restored.kill();
   const restore = snapshot(restored);

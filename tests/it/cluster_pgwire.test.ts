@@ -1,4 +1,4 @@
-// PostgreSQL's clients at the servers of a cluster: any server takes the connection, and keeps it when the leader goes.
+// Tests PostgreSQL clients in a cluster. Every node accepts connections and keeps them open across leader changes.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.js';
@@ -27,7 +27,7 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
 
-test('at a follower, writes and transactions reach the leader, and reads stay', async () => {
+test('a follower forwards writes and write transactions, and serves reads locally', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');
   assert.deepEqual(await wire.ask(parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'), describe('S'),
@@ -48,7 +48,7 @@ test('at a follower, writes and transactions reach the leader, and reads stay', 
   assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
 });
 
-test('at a follower, now() is the same before and after the transaction moves to the leader', async () => {
+test('on a follower, now() is the same before and after the transaction moves to the leader', async () => {
   const wire = await connect(followers[0]);
   await wire.rows('BEGIN');
   const started = await wire.value('SELECT now()');
@@ -57,7 +57,7 @@ test('at a follower, now() is the same before and after the transaction moves to
   await wire.rows('ROLLBACK');
 });
 
-test("a follower's connection has its last ids, and keeps its temporary tables until it ends", async () => {
+test('a connection to a follower keeps lastval() and its temporary tables until it closes', async () => {
   const [stays, leaves] = await Promise.all(followers.map(connect));
   const make = 'CREATE TEMPORARY TABLE own (id SERIAL PRIMARY KEY, v INT); INSERT INTO own (v) VALUES (7), (8)';
   await Promise.all([stays.rows(make), leaves.rows(make)]);
@@ -67,7 +67,7 @@ test("a follower's connection has its last ids, and keeps its temporary tables u
   assert.deepEqual(await stays.rows('SELECT v FROM own ORDER BY id; SELECT lastval()'), [['7'], ['8'], ['2']]);
 });
 
-test('transactions at all servers take turns on one row', async () => {
+test('transactions on all nodes that update the same row are serialized', async () => {
   const clients = await Promise.all(Array.from({ length: 12 }, (_, i) => connect(nodes[i % 3])));
   await Promise.all(clients.map(async (wire) => {
     for (const sql of Array(3).fill(['BEGIN', 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT']).flat()) {
@@ -77,7 +77,7 @@ test('transactions at all servers take turns on one row', async () => {
   assert.equal(await clients[0].value('SELECT n FROM t WHERE id = 1'), '36');
 });
 
-test('a cancel request at a third server ends a statement that runs at the leader', async () => {
+test('a cancel request sent to a third node cancels a statement that runs on the leader', async () => {
   const wire = await connect(followers[0]);
   await wire.rows(`BEGIN; ${insert(4)}`);
   const answer = wire.ask(ENDLESS);
@@ -89,7 +89,7 @@ test('a cancel request at a third server ends a statement that runs at the leade
   await eventually(async () => assert.deepEqual(await leader.root().rows('SELECT 1 FROM system.transactions'), []));
 });
 
-test('COPY, cursors and LISTEN work at a follower', async () => {
+test('COPY, cursors and LISTEN work on a follower', async () => {
   await findRoles();
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('CREATE TABLE copied (id INT PRIMARY KEY); CREATE TOPIC default.news');
@@ -106,7 +106,7 @@ test('COPY, cursors and LISTEN work at a follower', async () => {
   [wire, other].forEach((w) => w.close());
 });
 
-test('an advisory lock has one holder among all servers, whichever of them goes', async () => {
+test('an advisory lock has at most one holder in the cluster, even if the leader fails', async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   const tries = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
@@ -121,14 +121,14 @@ test('an advisory lock has one holder among all servers, whichever of them goes'
     process.kill(leader.pid, 'SIGCONT');
   }
   await assert.rejects(atLeader.rows('SELECT 1'), /57P01|08006/);
-  const isFree = (await tries(other, 1)) === 't'; // only if the election took longer than a lease
+  const isFree = (await tries(other, 1)) === 't'; // only if the election took longer than the lock's lease
   assert.equal(await holder.rows('SELECT 1').then(() => 'holds', () => 'ended'), isFree ? 'ended' : 'holds');
   [holder, other].forEach((w) => w.close());
   await untilWhole(nodes);
   await findRoles();
 });
 
-test('a new leader costs the open transactions, whole, and no connection', async () => {
+test('a leader change aborts open transactions completely but keeps the connections', async () => {
   const [there, goesOn, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
   await Promise.all([there, goesOn, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));
   await makeLeader(followers[0]);

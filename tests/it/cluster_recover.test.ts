@@ -1,4 +1,5 @@
-// Two of three servers are lost: the third says so, is recovered, and refuses the two when they come back.
+// Tests the loss of two of three nodes. The survivor reports the lost quorum, is recovered with --cluster-recover, and
+// rejects the other two when they return with old data.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
@@ -11,7 +12,7 @@ const ids = async (at: Server) => (await at.root().rows('SELECT id FROM r.t ORDE
 const insert = (at: Server, id: number) =>
   eventually(() => at.root().ok(`INSERT INTO r.t VALUES (${id}) ON CONFLICT DO NOTHING`), 30_000);
 
-describe('a cluster that has lost its majority', { concurrency: false }, () => {
+describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   let survivor: Server;
   let lost: Server[];
   before(async () => {
@@ -26,17 +27,17 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.alive() && n.stop()));
   });
 
-  test('is not recovered while a server runs', async () => {
+  test('cannot be recovered while a node is running', async () => {
     assert.match(recover(survivor).text, /is in use by another server/);
     await survivor.kill();
     const { status, text } = recover(survivor);
     assert.match(text, /node 1 is running, at 127.0.0.1:\d+: stop all servers before a recovery/);
     assert.equal(status, 1);
-    await insert(lost[0], 2); // the survivor never gets it
+    await insert(lost[0], 2); // the survivor never receives this row
     await Promise.all(lost.map((n) => n.kill()));
   });
 
-  test('says which servers are away, how far it is, and what to do', async () => {
+  test('reports which nodes are down, its own log position, and what to do', async () => {
     await survivor.start();
     const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 has ' +
       'been silent for at least \\d+s\\. Start them again\\. .* --cluster-recover .*: ' +
@@ -47,7 +48,7 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
     await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, said)));
   });
 
-  test('goes on with one server, which says what may be lost', async () => {
+  test('continues with one node after a recovery, which reports what may be lost', async () => {
     const [, position] = /node 3 has (term \d+, index \d+)/.exec(survivor.log())!;
     await survivor.stop();
     const { status, text } = recover(survivor);
@@ -61,8 +62,9 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
     assert.deepEqual(await ids(survivor), [1, 3]);
   });
 
-  test('refuses those that come back with old data, for ever', async () => {
-    await Promise.all(lost.map((n) => n.start().catch(() => undefined))); // they may end before they listen
+  test('permanently rejects nodes that return with data from before the recovery', async () => {
+    // the nodes may exit before they start listening
+    await Promise.all(lost.map((n) => n.start().catch(() => undefined)));
     for (const [i, old] of lost.entries()) {
       const why =
         new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
@@ -71,7 +73,7 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
       assert.match(old.log(), why);
       await eventually(() => assert.match(survivor.log(), why));
     }
-    await survivor.kill(); // so that nobody can tell them again
+    await survivor.kill(); // so that the old nodes cannot learn about the recovery again
     for (const old of lost) {
       await assert.rejects(old.start(), /kalamdb-server: node \d has data from before the recovery/);
       assert.equal(recover(old).status, 1);
@@ -79,8 +81,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
     await survivor.start();
   });
 
-  test('takes them again when they are emptied', async () => {
-    await eventually(async () => // so that they need a checkpoint
+  test('accepts those nodes again once their data directories are empty', async () => {
+    await eventually(async () => // purge the log, so that they need a snapshot transfer
       assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1), 30_000);
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });

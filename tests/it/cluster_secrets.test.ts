@@ -1,4 +1,5 @@
-// What the servers of a cluster are configured with changes: their secret, their addresses, other settings.
+// Tests configuration changes in a cluster: rotating the secret, changing addresses, and settings that differ between
+// nodes.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, before, test } from 'node:test';
@@ -28,7 +29,10 @@ after(async () => {
   await Promise.all(nodes.map((n) => n.stop()));
 });
 
-/** As the SDK does it: again, with the same key, while the answer says that the lead moves. */
+/**
+ * Runs a statement, and retries it with the same idempotency key while the response is 503, as the SDK does during a
+ * leader change.
+ */
 async function succeed(client: Client, sql: string): Promise<void> {
   const key = { 'idempotency-key': randomUUID() };
   for (let tries = 0; ; tries++) {
@@ -38,11 +42,11 @@ async function succeed(client: Client, sql: string): Promise<void> {
       assert.equal(reply.status, 200, text);
       return;
     }
-    await sleep(50); // a pause between two attempts
+    await sleep(50); // delay between attempts
   }
 }
 
-test('the secret changes server by server, and no client notices', async () => {
+test('the secret can be rotated one node at a time without client errors', async () => {
   const tokens = [(await nodes[0].login('ann')).token];
   const serving = new Set(nodes);
   let rows = 0;
@@ -62,7 +66,7 @@ test('the secret changes server by server, and no client notices', async () => {
       await (turn = useAll());
     }
   })();
-  load.catch(() => undefined); // `turn` tells
+  load.catch(() => undefined); // errors surface when `turn` is awaited
   const roll = async (config: Config) => {
     for (const node of nodes) {
       serving.delete(node);
@@ -79,7 +83,7 @@ test('the secret changes server by server, and no client notices', async () => {
   try {
     await roll(secrets(oldSecret, newSecret));
     await roll(secrets(newSecret, oldSecret));
-    const [oldToken] = tokens.splice(0, tokens.length - 1); // they have expired
+    const [oldToken] = tokens.splice(0, tokens.length - 1); // treat the older tokens as expired
     await roll(secrets(newSecret));
     assert.equal((await at(nodes[0], oldToken).sql('SELECT 1')).http, 401);
   } finally {
@@ -89,7 +93,7 @@ test('the secret changes server by server, and no client notices', async () => {
   assert.equal(await count(nodes[0]), String(rows));
 });
 
-test('a server with another secret is told so, and so are the others', async () => {
+test('a node with a different secret is reported in the logs of all nodes', async () => {
   nodes[2].configure(secrets(oldSecret));
   await nodes[2].restart();
   for (const node of nodes) {
@@ -99,7 +103,7 @@ test('a server with another secret is told so, and so are the others', async () 
   nodes[2].configure(secrets(newSecret));
 });
 
-test('settings that differ are named', async () => {
+test('settings that differ between nodes are reported', async () => {
   const names = 'storage.credentials_secret, auth.jwt_expiry_hours';
   const differ = (node: Server) => node.root().rows('SELECT settings_differ FROM system.cluster ORDER BY node_id');
   nodes[2].configure({ 'storage.credentials_secret': 'only here '.repeat(4), 'auth.jwt_expiry_hours': 5 });
@@ -116,7 +120,7 @@ test('settings that differ are named', async () => {
   await soon(async () => assert.deepEqual(await differ(nodes[0]), [[null], [null], [null]]));
 });
 
-test('all servers change their addresses at once', async () => {
+test('all nodes can change their addresses at once', async () => {
   const rows = Number(await count(nodes[0]));
   await Promise.all(nodes.map((n) => n.stop()));
   const places = await Promise.all(nodes.map(async (_, i) =>
@@ -136,7 +140,7 @@ test('all servers change their addresses at once', async () => {
   }
 });
 
-test('a cluster of two starts with a warning', async () => {
+test('a two-node cluster logs a warning at startup', async () => {
   const server = await Server.start({ config: {
     ...secrets(newSecret),
     'cluster.rpc_addr': `127.0.0.1:${await freePort()}`,

@@ -1,4 +1,5 @@
-// What a cluster says of itself: system relations, metrics, the answer to a login; and statements for every server.
+// Tests how a cluster reports its state (system tables, metrics and the WebSocket authentication response), and the
+// CLUSTER statements that run on every node.
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,7 +16,7 @@ const OUTCOME = ['action', 'group_id', 'success', 'error', 'snapshot_index', 'ta
 const CLEARED = ['action', 'snapshots_dir', 'snapshots_dir_exists', 'total_snapshots_found', 'total_size_bytes',
   'snapshots_cleared', 'cleared_size_bytes', 'error_count', 'error', 'node_id'];
 
-test('a server by itself takes the statements that need no other one', async () => {
+test('a standalone server accepts the CLUSTER statements that need no other node', async () => {
   const server = await Server.start();
   const root = server.root();
   try {
@@ -36,7 +37,7 @@ test('a server by itself takes the statements that need no other one', async () 
   }
 });
 
-describe('three servers', { concurrency: false }, () => {
+describe('three nodes', { concurrency: false }, () => {
   let nodes: Server[];
   const byNode = (rows: Record<string, unknown>[], key: string) =>
     rows.sort((a, b) => Number(a[key]) - Number(b[key]));
@@ -52,7 +53,7 @@ describe('three servers', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('show one leader and themselves in system.cluster, with addresses that clients can use', async () => {
+  test('report one leader and client-usable addresses in system.cluster', async () => {
     const leader = await findLeader(nodes);
     for (const at of nodes) {
       await eventually(async () => {
@@ -70,7 +71,7 @@ describe('three servers', { concurrency: false }, () => {
     }
   });
 
-  test('know one token, and give rows in one order', async () => {
+  test('accept the same token and return rows in the same order', async () => {
     const { token } = await nodes[2].createUser('ann', 'dba');
     const clients = nodes.map((n) => new Client(() => n.url, () => token, 'ann'));
     for (const [i, id] of [5, 3, 9, 1, 7, 2].entries()) {
@@ -81,7 +82,7 @@ describe('three servers', { concurrency: false }, () => {
     assert.deepEqual(others, [first, first]);
   });
 
-  test('do not run the first statements of a request twice when the lead moves between them', async () => {
+  test('do not repeat the first statements of a request if the leader changes midway', async () => {
     await nodes[0].root().ok('CREATE TABLE s.twice (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT)');
     const leader = await findLeader(nodes);
     const reply = await nodes.find((n) => n !== leader)!.root().sql(
@@ -91,7 +92,7 @@ describe('three servers', { concurrency: false }, () => {
     assert.match(reply.error.message, /^Statement 3 failed: .* before this one were done/);
   });
 
-  test('write their stores out, and show that in system.cluster_groups', async () => {
+  test('flush their stores on CLUSTER SNAPSHOT and report it in system.cluster_groups', async () => {
     const rows = byNode(await eventually(() => nodes[1].root().objects('CLUSTER SNAPSHOT')), 'target_node_id');
     assert.deepEqual(rows.map((r) => [r.action, r.target_node_id, r.success, Number(r.snapshot_index) > 5]),
       ['1', '2', '3'].map((id) => ['snapshot', id, true, true]));
@@ -109,7 +110,7 @@ describe('three servers', { concurrency: false }, () => {
     });
   });
 
-  test('remove checkpoints that were left behind', async () => {
+  test('delete leftover checkpoints on CLUSTER CLEAR', async () => {
     const folder = join(nodes[2].dataDir, 'raft', 'out');
     mkdirSync(join(folder, '1', '7'), { recursive: true });
     writeFileSync(join(folder, '1', '7', '000001.sst'), 'twelve bytes');
@@ -118,7 +119,7 @@ describe('three servers', { concurrency: false }, () => {
     assert.deepEqual([rows[0].snapshots_cleared, existsSync(folder)], ['0', false]);
   });
 
-  test('have the metrics of a cluster', async () => {
+  test('export the cluster metrics', async () => {
     await makeLeader(nodes[0]);
     await nodes[1].root().ok('DELETE FROM s.t WHERE id = 9');
     for (const name of ['is_leader', 'term', 'elections_total', 'commit_index', 'applied_index', 'commit_seconds_count',
@@ -132,7 +133,7 @@ describe('three servers', { concurrency: false }, () => {
     assert.ok((await metric(nodes[1], 'forwarded_total'))[0] > 0);
   });
 
-  test('name the cluster and its servers to a client that logs in', async () => {
+  test('send the cluster ID and node list to a client that authenticates', async () => {
     const said = await Promise.all(nodes.map(async (node) => {
       const socket = await Socket.open(node.root());
       const { cluster } = await socket.find((m) => m.type === 'auth_success') as unknown as
@@ -144,7 +145,7 @@ describe('three servers', { concurrency: false }, () => {
     assert.deepEqual(said, [expected, expected, expected]);
   });
 
-  test('give up the log for one that is away, which is filled, and gets its share of the clients', async () => {
+  test('purge the log while a node is down, then send it a snapshot and move clients to it', async () => {
     const { token } = await nodes[0].login('ann');
     await nodes[2].kill();
     const clients = Array.from({ length: 40 }, () => createClient({ url: [nodes[0].url, nodes[2].url],

@@ -1,4 +1,4 @@
-// Rows of STREAM tables in a cluster: every server has them, and they outlive the one that led.
+// Tests STREAM tables in a cluster. Every node has their rows, and the rows survive a leader failure.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
@@ -17,11 +17,11 @@ const ids = async (client: Client, table: string) =>
   (await client.rows(`SELECT id FROM s.${table} ORDER BY id`)).map(([id]) => id);
 const range = (from: number, n: number) => Array.from({ length: n }, (_, i) => from + i);
 
-/** A client's copy of a table, from the messages of a live query alone. */
+/** A client-side copy of a table, built only from the messages of a live query. */
 class Copy {
   readonly rows = new Map<unknown, unknown>();
   readonly faults: string[] = [];
-  inOrder = true; // rows that a policy begins to show keep their older _seq
+  inOrder = true; // whether _seq must increase; rows that a policy newly exposes keep their older _seq
   private seq = 0n;
   private constructor(readonly socket: Socket) {}
 
@@ -57,7 +57,7 @@ class Copy {
 
 async function create(table: string, options = 'TTL_SECONDS = 600'): Promise<void> {
   await nodes[0].root().ok(`CREATE TABLE s.${table} (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'STREAM', ${options})`);
-  await Promise.all(nodes.map((n) => ids(n.root(), table))); // now each of them knows it
+  await Promise.all(nodes.map((n) => ids(n.root(), table))); // waits until every node knows the table
 }
 
 describe('STREAM tables in a cluster', { concurrency: false }, () => {
@@ -71,7 +71,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('a row that was written through one server is found at once through any, by its user alone', async () => {
+  test('a row written on one node is immediately visible on all, and only to its user', async () => {
     await create('found');
     for (let id = 0; id < 30; id++) {
       await at(nodes[id % 3]).ok(`INSERT INTO s.found VALUES (${id}, 'v')`);
@@ -84,7 +84,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('live queries at every server hear of keys, deletes, full buffers and expiry', async () => {
+  test('live queries on every node see replaced keys, deletes, evictions and expiry', async () => {
     await create('told', 'TTL_SECONDS = 600, MAX_BUFFER = 3');
     await create('brief', 'TTL_SECONDS = 1');
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'told')));
@@ -109,7 +109,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await Promise.all([...copies, ...brief].map((c) => c.socket.close()));
   });
 
-  test('rows go with their table and their user, and stay when the table is altered', async () => {
+  test('rows are deleted with their table or user, and survive ALTER TABLE', async () => {
     await create('gone');
     await at(nodes[0]).ok("INSERT INTO s.gone VALUES (1, 'old')");
     await nodes[1].root().ok('DROP TABLE s.gone');
@@ -126,12 +126,12 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('a shared stream is everywhere, and the next leader knows who wrote which row', async () => {
+  test('a shared stream is on every node, and a new leader knows the author of each row', async () => {
     await create('ours', "SCOPE = 'SHARED', TTL_SECONDS = 600, MAX_BUFFER = 2");
     await nodes[0].root().all(`CREATE TABLE s.shown (v TEXT PRIMARY KEY); INSERT INTO s.shown VALUES ('ann');
       CREATE POLICY open ON s.ours USING (v IN (SELECT v FROM s.shown)) WITH CHECK (v = CURRENT_USER())`);
     const cy = await nodes[0].createUser('cy'), leader = await findLeader(nodes);
-    await Promise.all(nodes.map((n) => ids(at(n), 'ours'))); // now each of them knows the policy
+    await Promise.all(nodes.map((n) => ids(at(n), 'ours'))); // waits until every node knows the policy
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'ours')));
     copies.forEach((c) => (c.inOrder = false));
     await at(nodes[2], cy).ok("INSERT INTO s.ours VALUES (2, 'cy'), (3, 'cy')");
@@ -149,16 +149,17 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await Promise.all(copies.map((c) => c.socket.close()));
   });
 
-  test('a server that was away has all rows, and they outlive two leaders', { timeout: 120_000 }, async () => {
+  test('a returning node gets all rows, which survive two leader changes', { timeout: 120_000 }, async () => {
     await create('kept');
-    const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150; // several pieces, but less than a query can read
+    // several transfer chunks, but less than a query's read limit
+    const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150;
     const away = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
     await away.kill();
     for (let id = 0; id < n; id++) {
       await eventually(async () => at(await findLeader(nodes)).ok('INSERT INTO s.kept VALUES ($1, $2)', [id, text]));
     }
     await away.start();
-    const stale = async (node: Server) => { // what it has itself, whatever the leader has
+    const stale = async (node: Server) => { // counts the node's local rows without contacting the leader
       const reply = await at(node).post('/v1/api/sql', { sql: 'SELECT COUNT(*) FROM s.kept', max_staleness_ms: -1 });
       return Number((await reply.json() as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
     };
@@ -175,7 +176,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await allHave(n + 2);
   });
 
-  test('a follower that has just restarted gets all rows before it gets the leadership', async () => {
+  test('a follower that has just restarted gets all rows before it becomes the leader', async () => {
     await create('restarted', 'TTL_SECONDS = 86400'); // The full test takes more than ten minutes.
     await at(nodes[0]).ok("INSERT INTO s.restarted VALUES (1, 'a'), (2, 'b')");
     for (let round = 0; round < scaled(3); round++) {
@@ -190,12 +191,12 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
+  test('no row is lost when leadership is transferred under load', { timeout: 120_000 }, async () => {
     await create('handed');
     const taken: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
     let next = 0, done = false;
     const writers = range(0, 6).map(async (i) => {
-      while (!done && next < 9000) { // the buffer has room for them
+      while (!done && next < 9000) { // stay within the capacity of the buffer
         const id = next++;
         if ((await at(nodes[i % 3]).sql('INSERT INTO s.handed VALUES ($1, $2)', [id, text])).http === 200) {
           taken.push(id);
@@ -215,10 +216,10 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('synced comes after the rows that were written before', async () => {
+  test('the synced message arrives after all rows that were written before the sync', async () => {
     await create('synced');
     const leader = await findLeader(nodes), copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
-    const text = 'w'.repeat(500_000); // so that they are later than the leader's word on the log
+    const text = 'w'.repeat(500_000); // large rows arrive later than the leader's log position
     for (let id = 0; id < 10; id++) {
       await at(leader).ok('INSERT INTO s.synced VALUES ($1, $2)', [id, text]);
       copy.socket.send({ type: 'sync', id });
@@ -246,14 +247,14 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('live queries end with what the next leader has, also at the one that was cut off', async () => {
+  test("live queries converge on the new leader's rows, also on the isolated old leader", async () => {
     await create('moved');
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'moved')));
     const old = await findLeader(nodes), other = nodes.find((x) => x !== old)!;
     await at(old).ok("INSERT INTO s.moved VALUES (1, 'before'), (2, 'before')");
     await Promise.all(copies.map((c) => c.becomes([[1, 'before'], [2, 'before']])));
     links.isolate(nodes.indexOf(old) + 1);
-    await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')"); // taken while its lease lasts, and told to nobody
+    await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')"); // accepted during the lease, but never replicated
     await eventually(async () => {
       assert.notEqual(await findLeader(nodes.filter((x) => x !== old)), old);
       await at(other).all("DELETE FROM s.moved WHERE id IN (1, 3); INSERT INTO s.moved VALUES (4, 'after')");
@@ -264,7 +265,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await Promise.all(copies.map((c) => c.socket.close()));
   });
 
-  test('heavy traffic costs no election, and every server ends with the same rows', { timeout: 300_000 }, async () => {
+  test('heavy traffic causes no election, and all nodes have the same rows', { timeout: 300_000 }, async () => {
     await create('heavy');
     const leader = await findLeader(nodes), text = 'y'.repeat(500_000);
     const term = () => leader.root().value('SELECT current_term FROM system.cluster WHERE is_self');
@@ -298,7 +299,7 @@ describe('a follower that cannot copy the STREAM rows', () => {
   });
   after(() => Promise.all(nodes.map((n) => n.stop())));
 
-  test('is not given the leadership', async () => {
+  test('cannot become the leader through a transfer', async () => {
     const { error } = await leader.root().sql('CLUSTER TRANSFER LEADER 3');
     assert.equal(error?.message, 'node 3 has not finished copying the rows of STREAM tables');
     assert.equal(await findLeader(nodes), leader);
@@ -308,7 +309,7 @@ describe('a follower that cannot copy the STREAM rows', () => {
   test('does not confirm a sync', async () => {
     const copy = await Copy.open(at(lagging), 'late');
     copy.socket.send({ type: 'sync', id: 1 });
-    await sleep(1500); // longer than one wait for the rows
+    await sleep(1500); // longer than the timeout of one wait for the rows
     assert.deepEqual(copy.socket.messages.filter((m) => m.type === 'synced'), []);
     await copy.socket.close();
   });

@@ -1,4 +1,4 @@
-// Topics in a cluster: consumers work through any server, and keep what they hold when the lead moves.
+// Tests topics in a cluster. Consumers can use any node, and keep their in-flight messages across leader changes.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
@@ -48,7 +48,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('statements at servers that do not lead hand out each message once', async () => {
+  test('CONSUME on different nodes delivers each message once', async () => {
     await nodes[0].root().ok('CREATE TOPIC q.sql');
     for (const value of ['a', 'b', 'c']) {
       await call(nodes[1], 'publish', { topic_id: 'q.sql', value });
@@ -63,7 +63,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
   });
 
   for (const end of ['stop', 'kill'] as const) {
-    test(`a consumer keeps what it holds when the leader is ${end === 'stop' ? 'stopped' : 'killed'}`, async () => {
+    test(`in-flight messages survive when the leader is ${end === 'stop' ? 'stopped' : 'killed'}`, async () => {
       const topic_id = `q.${end}_held`, first = { topic_id, group_id: 'g', consumer_id: 'first' };
       const { leader, others } = await roles();
       await leader.root().ok(`CREATE TOPIC ${topic_id}`);
@@ -83,7 +83,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     });
   }
 
-  test('a consumer on a WebSocket goes on at its server, whoever leads', { timeout: 120_000 }, async () => {
+  test('a WebSocket consumer stays on its node across leader changes', { timeout: 120_000 }, async () => {
     const { leader, others: [home, other] } = await roles();
     const topic_id = 'q.pushed', got: Got[] = [];
     const socket = await Socket.open(at(home));
@@ -112,13 +112,13 @@ describe('topics in a cluster', { concurrency: false }, () => {
     await publish(home);
     await inFlight(topic_id, 1);
     assert.deepEqual(socket.messages.filter((m) => m.type === 'error' || m.error), []);
-    await socket.close(); // what it holds is for the next one, at once
+    await socket.close(); // its in-flight message becomes available to the next consumer immediately
     const { messages } = await call(home, 'consume', { topic_id, group_id: 'g', timeout_seconds: 20 });
     assert.deepEqual(got.map((m) => [text(m), m.key, m.delivery_count]), [0, 1, 2, 3].map((i) => [`m${i}`, 'k', 1]));
     assert.deepEqual(messages.map((m) => [text(m), m.delivery_count]), [['m3', 2]]);
   });
 
-  test('workers of the SDK go on through a rolling restart and a killed leader', { timeout: 600_000 }, async () => {
+  test('SDK workers survive a rolling restart and a killed leader', { timeout: 600_000 }, async () => {
     await nodes[0].root().all(`CREATE TABLE q.jobs (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
       CREATE TABLE q.done (id INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
       CREATE TOPIC q.work WITH (visibility_timeout_seconds = 3); ALTER TOPIC q.work ADD SOURCE q.jobs ON INSERT`);
@@ -153,7 +153,8 @@ describe('topics in a cluster', { concurrency: false }, () => {
     stop.abort();
     await Promise.all(workers);
     await Promise.all(clients.map((client) => client.disconnect()));
-    // A lease of three seconds may end while there is no leader: another worker gets the message, and does it once.
+    // A three-second lease can expire while there is no leader. Another worker then receives the message, which is
+    // still processed exactly once.
     assert.deepEqual(troubles.filter((error) => (error as { sqlstate?: string }).sqlstate !== '55P03'), []);
     await leader.start();
   });

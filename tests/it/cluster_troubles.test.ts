@@ -1,7 +1,8 @@
-// Three servers under load, whose leader is killed, stopped, cut off, or has its disk filled, again and again. Whatever
-// a client was told stays true (lib/witnesses.ts), and in the end all servers have the same data.
+// Tests three nodes under load while the leader is repeatedly killed, paused, isolated, or runs out of disk space.
+// Every result that a client received must remain valid (see lib/witnesses.ts), and all nodes must have the same data
+// at the end.
 //
-// Each trouble happens once; with KL_IT_SCALE=100 there are a hundred.
+// Each fault is injected once. With KL_IT_SCALE=100, there are 100 faults in total.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, findLeader, startCluster, untilWhole } from './lib/cluster.js';
@@ -15,10 +16,10 @@ import { ledger, registers, transfers, working } from './lib/witnesses.js';
 
 const random = seeded('troubles');
 
-/** Begins it, and gives what ends it. */
+/** Injects a fault into the leader, and returns a function that ends the fault. */
 type Trouble = (leader: Server) => Promise<() => unknown>;
 
-/** Three servers, on small disks where these can be had. */
+/** Starts three nodes, on small disks if the machine supports them. Returns the nodes and the available faults. */
 async function start(options: Parameters<typeof startCluster>[0] = {}) {
   const links = new Links();
   const { nodes, disks } = withoutSmallDisks() ? { nodes: await startCluster(options, undefined, links), disks: [] }
@@ -59,14 +60,14 @@ async function endure(nodes: Server[], troubles: Record<string, Trouble>, rounds
   await working(witnesses, async (isOver) => {
     const names = Object.keys(troubles);
     for (let round = 0; round < rounds && !isOver(); round++) {
-      await sleep(random.int(500)); // any moment
+      await sleep(random.int(500)); // start the fault at a random time
       const leader = await findLeader(nodes);
       assert.ok(mayLead.includes(leader), `node ${nodes.indexOf(leader) + 1} leads`);
       const end = await troubles[names[round % names.length]](leader);
       try {
-        // Mostly until the others go on; else it ends in the middle of the election.
+        // Usually wait until the other nodes accept writes again. Otherwise, the fault ends during the election.
         await (random.chance(0.8) && written(nodes.filter((node) => node !== leader)));
-        await sleep(random.int(700)); // any moment
+        await sleep(random.int(700)); // end the fault at a random time
       } finally {
         await end();
       }
@@ -74,10 +75,10 @@ async function endure(nodes: Server[], troubles: Record<string, Trouble>, rounds
     }
   });
   await assertSameData(nodes);
-  await Promise.all(nodes.map((node) => node.kill())); // their clients have nowhere to go
+  await Promise.all(nodes.map((node) => node.kill())); // a graceful stop would wait to move clients to another node
 }
 
-test('the search for an order finds stale reads and lost writes', () => {
+test('the linearizability checker detects stale reads and lost writes', () => {
   const write = { start: 0, end: 1, wrote: 1 };
   assert.ok(isLinearizable([{ ...write, end: 9 }, { start: 2, end: 3, found: 0 }, { start: 4, end: 5, found: 1 }], 0));
   assert.ok(isLinearizable([{ ...write, end: Infinity }, { start: 2, end: 3, missed: 1 }], 0));
@@ -87,14 +88,14 @@ test('the search for an order finds stale reads and lost writes', () => {
   assert.ok(!isLinearizable([{ ...write, found: 0 }, { ...write, found: 0, wrote: 2 }], 0));
 });
 
-test('what clients were told stays true, whatever happens to the leader', { timeout: 3_600_000 }, async () => {
+test('results that clients received remain valid under all leader faults', { timeout: 3_600_000 }, async () => {
   const { nodes, troubles } = await start();
   await endure(nodes, troubles, full ? 100 : Object.keys(troubles).length);
 });
 
 const clocks = [['ten seconds', 10 / 3600], ['a day', 24]] as const;
 for (const [ahead, hours] of long ? clocks : []) {
-  test(`also with a clock that is ${ahead} ahead`, { timeout: 3_600_000 }, async () => {
+  test(`results remain valid with a clock that is ${ahead} ahead`, { timeout: 3_600_000 }, async () => {
     const clock = movedClock();
     clock.set(hours);
     const { nodes, troubles } = await start({ each: (id) => (id === 3 ? { env: clock.env } : {}) });

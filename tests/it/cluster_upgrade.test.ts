@@ -1,5 +1,6 @@
-// From one program to the next and back while clients write, until CLUSTER UPGRADE. The next program is
-// tests/servers/next_format.c: after the upgrade it writes entries, frames and records that this one cannot read.
+// Tests a rolling upgrade to the next server version, a rollback, and CLUSTER UPGRADE, while clients write. The next
+// version is tests/servers/next_format.c. After CLUSTER UPGRADE, it writes log entries, frames and records that the
+// current version cannot read.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +12,7 @@ import { build, serverBinary, type Server } from './lib/server.js';
 
 const oldProgram = serverBinary, newProgram = join(build, 'tests/kalamdb-server-next');
 
-describe('a cluster that gets a new program', { concurrency: false }, () => {
+describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   const acknowledged: number[] = [];
   let nodes: Server[], writers: Promise<void>[], next = 0, done = false;
 
@@ -22,9 +23,9 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
       try {
         await nodes[at].root().ok(`INSERT INTO u.t VALUES (${id})`);
         acknowledged.push(id);
-      } catch { // its server is being restarted
+      } catch { // the node is being restarted
       }
-      await sleep(5); // a load that leaves the machine to the restarts
+      await sleep(5); // keeps the load light, so that restarts get enough CPU time
     }
   }
   const writesGoOn = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
@@ -70,7 +71,7 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
     await Promise.all(nodes.filter((n) => n.alive()).map((n) => n.stop()));
   });
 
-  test('keeps its format while a server runs the old program, or is away', async () => {
+  test('keeps its format while a node runs the old version or is down', async () => {
     await upgradeSays(/has format 4, the newest that its servers know/);
     await restart(nodes[0], newProgram);
     await upgradeSays(/stays at format 4: node [23] runs an older program, .*; node [23] runs an older program/);
@@ -80,7 +81,7 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
     await restart(nodes[2], newProgram);
   });
 
-  test('goes back to the old program, which reads all that the new one wrote', async () => {
+  test('can roll back to the old version, which reads everything that the new one wrote', async () => {
     const job = await runJob();
     assert.deepEqual(nodes.map(hasNewForms), [false, false, false]);
     await roll(oldProgram);
@@ -98,7 +99,7 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
     await upgradeSays(/has format 5, the newest/);
   });
 
-  test('refuses the old program then, with its data or without', async () => {
+  test('rejects the old version after the upgrade, with or without data', async () => {
     const node = nodes[2];
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
@@ -110,12 +111,12 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
       assert.match(node.log(), /upgraded to format 5, and the program of node 3 knows formats up to 4/), 30_000);
   });
 
-  test('fills a server that has the new program and no data', async () => {
+  test('sends a snapshot to a node with the new version and no data', async () => {
     await restart(nodes[2], newProgram);
     await assertSameData(nodes);
   });
 
-  test('has lost no write on the way', async () => {
+  test('has lost no acknowledged write', async () => {
     done = true;
     await Promise.all(writers);
     for (const node of nodes) {

@@ -1,4 +1,4 @@
-// Rows in cold storage are rows like others: every statement finds, changes and removes them.
+// Tests that every statement reads, updates and deletes archived rows in the same manner as hot rows.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -31,8 +31,8 @@ const files = () => (readdirSync(join(server.dataDir, 'storage'), { recursive: t
   .sort();
 const folders = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
 
-describe('rows in both tiers', { concurrency: false }, () => {
-  test('a flush moves them into a file of each user', async () => {
+describe('a table with hot and archived rows', { concurrency: false }, () => {
+  test('a flush moves the rows into one file per user', async () => {
     await ann.ok("INSERT INTO c.m SELECT i, 'r' || (i % 10), 'message ' || i, i FROM generate_series(1, 5000) AS g(i)");
     await root.ok("INSERT INTO c.m VALUES (1, 'r1', 'of root', 0)");
     assert.match((await flush(root, 'c.m'))!, /^Flushed c:m successfully \(5001 rows, 2 files\)$/);
@@ -66,14 +66,14 @@ describe('rows in both tiers', { concurrency: false }, () => {
     await ann.ok("INSERT INTO c.m VALUES (8, 'r8', 'back', 8)");
     assert.equal(await number('SELECT count(*) FROM c.m'), 4102);
   });
-  test('a transaction', async () => {
+  test('a transaction sees its own changes to archived rows', async () => {
     const results =
       await ann.all("BEGIN; UPDATE c.m SET body = 'tx' WHERE id = 20; SELECT body FROM c.m WHERE id = 20; " +
         "DELETE FROM c.m WHERE id = 21; SELECT count(*) FROM c.m; COMMIT");
     assert.deepEqual(results[2].rows, [['tx']]);
     assert.deepEqual(plain(results[4].rows!), [[4101]]);
   });
-  test('again, and after a restart', async () => {
+  test('changes survive another flush and a restart', async () => {
     await flush(root, 'c.m');
     assert.equal(await number('SELECT count(*) FROM c.m'), 4101);
     assert.equal(await ann.value('SELECT body FROM c.m WHERE id = 7'), 'changed');
@@ -86,7 +86,7 @@ describe('rows in both tiers', { concurrency: false }, () => {
 });
 
 describe('compaction', { concurrency: false }, () => {
-  test('leaves one file without the dead rows', async () => {
+  test('merges the files into one, without the deleted rows', async () => {
     await root.all("CREATE TABLE c.z (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
     for (let i = 0; i < 5; i++) {
       await root.ok(
@@ -101,21 +101,21 @@ describe('compaction', { concurrency: false }, () => {
     assert.equal(Number(await root.value('SELECT count(*) FROM c.z')), 250);
     assert.equal(await root.value('SELECT v FROM c.z WHERE id = 333'), 'v333');
   });
-  test('and none when nothing lives', async () => {
+  test('leaves no file if all rows are deleted', async () => {
     await root.ok('DELETE FROM c.z WHERE id > 0');
     await compact(root, 'c.z');
     assert.deepEqual(files().filter((f) => f.includes('/z/')), []);
     assert.equal(Number(await root.value('SELECT count(*) FROM c.z')), 0);
-    await flush(root, 'c.z'); // the tombstones
+    await flush(root, 'c.z'); // archives the tombstones
     await root.ok("INSERT INTO c.z VALUES (1, 'new')");
     await server.restart();
     assert.deepEqual(await root.rows('SELECT v FROM c.z'), [['new']]);
   });
-  test('a dropped table takes its files along', async () => {
+  test('DROP TABLE deletes the archived files', async () => {
     await root.message('DROP TABLE c.z');
     await eventually(() => assert.deepEqual(files().filter((f) => f.includes('/z/')), []));
   });
-  test('and one made again under its name reads nothing of it', async () => {
+  test('a table that is recreated with the same name does not read the old files', async () => {
     for (const type of ['INT', 'TEXT', 'BOOLEAN', 'BIGINT', 'DATE', 'DOUBLE']) {
       await root.message(`CREATE TABLE c.again (id INT PRIMARY KEY, v ${type}) WITH (TYPE = 'SHARED')`);
       await root.ok('INSERT INTO c.again VALUES (1, NULL)');
@@ -127,7 +127,7 @@ describe('compaction', { concurrency: false }, () => {
   });
 });
 
-test('many archived rows by key, in another order than they were written', async () => {
+test('a key range over many archived rows works if key order differs from write order', async () => {
   await root.message("CREATE TABLE c.mixed (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
   for (let i = 0; i < 4; i++) {
     await root.ok(`INSERT INTO c.mixed SELECT (i * 7919) % 40000, 'v' || i FROM generate_series(${i * 10_000}, ` +
@@ -135,10 +135,10 @@ test('many archived rows by key, in another order than they were written', async
     await flush(root, 'c.mixed');
   }
   assert.equal(Number(await root.value("SELECT count(v) FROM c.mixed WHERE id < 20000 AND v <> ''")),
-    20_000); // took longer than a statement may
+    20_000); // regression test: this query used to exceed the statement timeout
 });
 
-test('transactions while the rows that they read leave the cache', async () => {
+test('transactions are correct while the archived rows that they read are evicted from the cache', async () => {
   const small = await Server.start({ config: { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 } });
   try {
     const owner = small.root();
@@ -169,7 +169,7 @@ test('transactions while the rows that they read leave the cache', async () => {
   }
 });
 
-test('many users with some rows each are flushed at once, and a crash on the way loses nothing', async () => {
+test('a flush of many small partitions loses nothing if the server crashes during it', async () => {
   const users = Array.from({ length: 60 }, (_, i) => `many${i}`);
   await root.all(users.map((u) => `CREATE USER '${u}' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`).join(';'));
   await root.ok("CREATE TABLE c.few (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
@@ -193,7 +193,7 @@ test('many users with some rows each are flushed at once, and a crash on the way
   await root.ok('DROP TABLE c.few');
 });
 
-test('a FLUSH_POLICY is followed, for each partition on its own', async () => {
+test('FLUSH_POLICY is applied to each partition separately', async () => {
   const eager = await Server.start({ config: { 'flush.check_interval_seconds': 1, 'flush.default_row_limit': 300 } });
   try {
     const owner = eager.root();
@@ -225,7 +225,7 @@ test('a FLUSH_POLICY is followed, for each partition on its own', async () => {
   }
 });
 
-test('deleted values that do not fit the new type of their column', async () => {
+test("deleted values that do not fit the column's new type are read as NULL", async () => {
   await root.all("CREATE TABLE c.prices (id INT PRIMARY KEY, price TEXT NOT NULL) WITH (TYPE = 'SHARED'); " +
     "INSERT INTO c.prices VALUES (1, 'n/a'), (2, '5'), (3, '?'), (4, '3000000000')");
   await root.ok('DELETE FROM c.prices WHERE id = 1');
@@ -241,7 +241,7 @@ test('deleted values that do not fit the new type of their column', async () => 
   assert.deepEqual(plain(await root.rows('SELECT id, price FROM c.prices')), [[2, 5]]);
 });
 
-test('--check finds what is missing or damaged', async () => {
+test('--check reports missing, corrupt and orphaned files', async () => {
   const dir = server.dataDir;
   await root.ok("COPY c.mixed TO STORAGE 'local' 'out/mixed.parquet'");
   await server.kill();

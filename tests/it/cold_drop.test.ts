@@ -1,5 +1,5 @@
-// What becomes of archived files when their table is dropped: while the clean-up is under way the table's name, its
-// storage and a crash must not confuse it.
+// Tests the cleanup of archived files after DROP TABLE. The cleanup must be correct if the table's name is reused, its
+// storage is dropped, or the server crashes in the meantime.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ describe('a dropped table', { concurrency: false }, () => {
     await server.stop();
   });
 
-  // A table with a file for each of many users: cleaning up after it takes a while.
+  // Creates a table with one archived file for each of many users, so that its cleanup takes a while.
   async function wide(name: string, storage: string): Promise<void> {
     await root.ok(`CREATE TABLE ${name} (id INT PRIMARY KEY) WITH (TYPE = 'USER', STORAGE_ID = '${storage}')`);
     await Promise.all(users.map((user) => root.ok(`EXECUTE AS USER '${user}' (INSERT INTO ${name} VALUES (1))`)));
@@ -36,7 +36,7 @@ describe('a dropped table', { concurrency: false }, () => {
     async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
     30_000);
 
-  test('leaves the manifest of one that was made again under its name', async () => {
+  test('does not delete the manifest of a new table with the same name', async () => {
     const folder = join(server.dataDir, 'storage/shared/d/again');
     const make = async (rows: number) => {
       await root.all("CREATE TABLE d.again (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO d.again SELECT i " +
@@ -63,7 +63,7 @@ describe('a dropped table', { concurrency: false }, () => {
     }
   });
 
-  test('keeps its storage until its files are gone', async () => {
+  test('delays DROP STORAGE until its files are deleted', async () => {
     await root.ok(`CREATE STORAGE far TYPE filesystem BASE_DIRECTORY '${far}'`);
     await wide('d.wide', 'far');
     assert.equal(objectsIn(far).length, 2 * users.length);
@@ -72,7 +72,7 @@ describe('a dropped table', { concurrency: false }, () => {
     assert.deepEqual(objectsIn(far), []);
   });
 
-  test('has files with a reason for whoever checks a server that was killed', async () => {
+  test('leaves no files that --check reports as orphaned after a crash', async () => {
     // The scenario is repeated if the cleanup had deleted half of the files before the kill.
     for (let round = 0, left = 0; left <= users.length; round++) {
       assert.ok(round < 5, `${left} files`);

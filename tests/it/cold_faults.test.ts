@@ -1,6 +1,8 @@
-// Whatever fails or kills the server while rows move: every acknowledged row is there once, what is stored fits
-// together, no file is left over, and the work is done afterwards. The seed chooses a few fault points
-// (src/base/fault.h) to try. With KL_IT_SCALE=10 or more, the test fails every pass through every point.
+// Injects errors and crashes while jobs move rows. Afterward, every acknowledged row must exist exactly once, the data
+// directory must be consistent, no file may be orphaned, and the job must complete.
+//
+// The seed selects a few fault points (see src/base/fault.h). With KL_IT_SCALE=10 or more, the test injects a fault at
+// every hit of every point.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, rmSync } from 'node:fs';
@@ -11,11 +13,12 @@ import type { Client } from './lib/http.js';
 import { eventually, scale, scaled, seeded, sleep } from './lib/random.js';
 import { makeTempDir, Server, serverBinary } from './lib/server.js';
 
-// Statements of jobs, and the points that these pass.
+// Fault points that both flushes and compactions reach.
 const moving = [
   'store.commit', 'store.committed', 'cold.sync', 'segment.announce', 'segment.put', 'blob.fs.write', 'blob.fs.sync',
   'segment.commit', 'segment.manifest'
 ];
+// The statements that start each kind of job, and the fault points that the job reaches.
 const works: { name: string; statements: string[]; points: string[] }[] = [
   {
     name: 'flush',
@@ -46,7 +49,7 @@ const works: { name: string; statements: string[]; points: string[] }[] = [
 const passagesMax = 100;
 
 type Rows = Map<number, string | undefined>;
-// What the table must hold; where an answer did not come either value will do.
+// The expected contents of the table. If a write was not acknowledged, either the old or the new value is valid.
 class Model {
   readonly sure: Rows = new Map();
   readonly perhaps: Rows = new Map();
@@ -64,20 +67,20 @@ class Model {
   }
 }
 
-// Ended, or to be tried again after a pause.
+// Waits until the job has finished or is waiting for a retry.
 async function settled(root: Client, id: string): Promise<void> {
-  for (;;) { // until the server is gone, which is an error here
+  for (;;) { // if the server has crashed, the query throws and ends the loop
     const [job] = await root.objects(`SELECT status, finished_at FROM system.jobs WHERE job_id = '${id}'`);
     if (!job || job.finished_at || job.status === 'retrying') {
       return;
     }
-    await sleep(5); // between two looks
+    await sleep(5); // polling interval
   }
 }
 
 const storedFiles = (dir: string) => objectsIn(join(dir, 'storage')).filter((f) => f !== 'manifest.json').sort();
 
-describe('a fault', { concurrency: 2 }, () => {
+describe('fault injection', { concurrency: 2 }, () => {
   const start = new Map<number, string>();
   const config = { 'flush.check_interval_seconds': 1, 'user_management.deletion_grace_period_days': 0 };
   let made: string;
@@ -111,7 +114,8 @@ describe('a fault', { concurrency: 2 }, () => {
     made = server.dir;
   });
 
-  // False: the point was not passed so often.
+  // Runs a workload with a fault, then checks recovery. Returns false if the fault point was not hit often enough to
+  // fire.
   async function suffer(work: (typeof works)[number], fault: string): Promise<boolean> {
     const dir = makeTempDir();
     cpSync(made, dir, { recursive: true });
@@ -176,7 +180,7 @@ describe('a fault', { concurrency: 2 }, () => {
   const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(12));
   for (const { work, point, mark } of chosen) {
     const passages = every ? Array.from({ length: passagesMax }, (_, i) => i + 1) : [random.range(1, 3)];
-    test(`${work.name}: ${point} ${mark ? 'kills' : 'fails'}`, async () => {
+    test(`${work.name} recovers from ${mark ? 'a crash' : 'an error'} at ${point}`, async () => {
       for (const passage of passages) {
         const fault = `${point}:${passage}${mark}`;
         if (!(await suffer(work, fault).catch((e: Error) => assert.fail(`${fault}: ${e.message}`)))) {
@@ -186,8 +190,8 @@ describe('a fault', { concurrency: 2 }, () => {
     });
   }
 
-  test('what cannot be read is an error, not other rows', async () => {
-    const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id']; // both executors
+  test('a read error fails the query instead of returning wrong rows', async () => {
+    const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id']; // one for each executor
     const right = new Model();
     start.forEach((v, id) => right.sure.set(id, v));
     for (let passage = 1, fired = true; fired; passage += every ? 1 : random.range(1, 4)) {

@@ -1,4 +1,4 @@
-// USE_USER_STORAGE: archived rows of a user go to the storage that the user has.
+// Tests USE_USER_STORAGE, which archives a user's rows in the storage that is assigned to that user.
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ describe("a user's storage", { concurrency: false }, () => {
   let root: Client;
   let ann: Client;
   let bob: Client;
-  // Users who have archived files in a storage, each once a file.
+  // Returns the owner of each archived file in a storage.
   const owners = (storage: string) =>
     (existsSync(join(dir, storage)) ? (readdirSync(join(dir, storage), { recursive: true }) as string[]) : [])
       .filter((f) => f.endsWith('.parquet'))
@@ -41,7 +41,7 @@ describe("a user's storage", { concurrency: false }, () => {
     await server.stop();
   });
 
-  test('is set by administrators, and shown', async () => {
+  test('can be set only by administrators, and is shown in system.users', async () => {
     const shown = () => root.rows("SELECT storage_mode, storage_id FROM system.users WHERE user_id = 'ann'");
     assert.deepEqual(await shown(), [['table', null]]);
     assert.equal(await root.message("ALTER USER 'ann' SET STORAGE 'north'"), "User 'ann' updated");
@@ -65,7 +65,7 @@ describe("a user's storage", { concurrency: false }, () => {
       [['email, storage north']]);
   });
 
-  test('takes what is flushed from then on; older files are read where they are', async () => {
+  test('receives later flushes, while older files are read from their original storage', async () => {
     await add(ann, 1);
     await add(bob, 1);
     await ann.ok('INSERT INTO h.plain VALUES (1)');
@@ -83,7 +83,7 @@ describe("a user's storage", { concurrency: false }, () => {
     }
   });
 
-  test('cannot be dropped while a user has it or rows lie in it', async () => {
+  test('cannot be dropped while it is assigned to a user or contains rows', async () => {
     await root.fail('DROP STORAGE south', undefined, /Cannot drop storage 'south': 1 user\(s\) still using it/);
     await root.fail('DROP STORAGE north FORCE', undefined, /archived rows of table h\.own still lie in it/);
     assert.match((await compact(root, 'h.own'))!, /2 files merged/);
@@ -93,7 +93,7 @@ describe("a user's storage", { concurrency: false }, () => {
     await root.ok('DROP STORAGE north');
   });
 
-  test('is in a backup, with what lies in it', async () => {
+  test('is restored from a backup, together with its files', async () => {
     const job = async (sql: string) =>
       assert.equal((await ended(root, /Job ID: (\S+?)\.?$/.exec(await root.message(sql))![1]!)).status, 'completed');
     await job("BACKUP DATABASE h TO 'h'");
@@ -119,7 +119,7 @@ describe("a user's storage", { concurrency: false }, () => {
     await server.start();
   });
 
-  test('is not taken for empty while its disk is not mounted', async () => {
+  test('is not mistaken for empty while its disk is not mounted', async () => {
     const [disk, away] = [join(dir, 'disk'), join(dir, 'away')];
     const cat = await server.createUser('cat');
     await root.all(`CREATE STORAGE disk TYPE filesystem BASE_DIRECTORY '${disk}';

@@ -1,9 +1,9 @@
-// Rows move between the hot store and archived files all the time; no statement may tell. Random statements of several
-// users are compared with tables in memory (lib/coldmodel.ts), while tables are flushed and compacted, indexes come and
-// go, subscribers resume and the server is stopped or killed.
+// Checks that moving rows between the hot store and archived files never affects results. Random statements of several
+// users are compared with an in-memory model (lib/coldmodel.ts), while tables are flushed and compacted, indexes are
+// created and dropped, subscribers resume, and the server is stopped or killed.
 //
-// A step is one statement. A difference prints the statements that touched the wrong rows, and the jobs that ran
-// meanwhile.
+// A step is one statement. On a mismatch, the test prints the statements that touched the wrong rows and the jobs that
+// ran in the meantime.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { alter, compareRows, Table, undo, Writer, type Difference, type Statement } from './lib/coldmodel.js';
@@ -15,7 +15,7 @@ import { Socket } from './lib/ws.js';
 
 const steps = scaled(2000);
 const stepsOfWorld = 6000;
-const stepsOfRound = 500; // between two quiet points
+const stepsOfRound = 500; // steps between two full comparisons with the model
 const total = {
   steps: 0,
   refused: 0,
@@ -32,7 +32,7 @@ interface Event {
   at: number;
   user: string;
   text: string;
-  ids?: Set<string>; // rows that it changed
+  ids?: Set<string>; // IDs of the rows that the statement changed
 }
 
 class World {
@@ -43,12 +43,12 @@ class World {
   private tables: Table[] = [];
   private copies: Copy[] = [];
   private readonly events: Event[] = [];
-  private up: Promise<void> | undefined; // while the server is down
+  private up: Promise<void> | undefined; // set while the server is down; resolves when it is up again
   private made = 0;
-  private busy = false; // others than the writers go on
+  private busy = false; // the background tasks run while this is true
   constructor(private readonly random: Random) {}
 
-  // ---- start and end ----
+  // ---- setup and teardown ----
 
   async open(): Promise<void> {
     const r = this.random;
@@ -149,7 +149,8 @@ class World {
       }
     }
   }
-  // The server was killed meanwhile: so many units were done, one after the other.
+  // Handles a request that was interrupted by a kill. Only a prefix of its units was committed, so this undoes units in
+  // the model, last first, until the model matches the server.
   private async settle(client: Client, writer: Writer, units: Statement[][], why: unknown): Promise<void> {
     if (this.up === undefined) {
       throw why;
@@ -208,9 +209,10 @@ class World {
     ].join('\n'));
   }
 
-  // ---- everybody else ----
+  // ---- background tasks ----
 
-  // What a request meets that comes while the server is down or the table has another name.
+  // Runs a statement as root and returns its message. Tolerates errors that occur because the server is down or because
+  // a table or job has changed concurrently.
   private async request(sql: string): Promise<string> {
     try {
       if (!sql.startsWith('STORAGE')) {
@@ -303,7 +305,7 @@ class World {
     total[kill ? 'kills' : 'restarts']++;
   }
 
-  // ---- a round ----
+  // ---- rounds ----
 
   async round(n: number): Promise<void> {
     const r = this.random;
@@ -382,14 +384,14 @@ class World {
             ids: new Set(ids)
           });
         }
-        await sleep(2); // between two looks
+        await sleep(2); // polling interval
       }
     }
     this.events.splice(0, this.events.length - 30_000);
   }
 }
 
-test(`no statement tells where rows are over ${steps} steps`, { timeout: 3_600_000 },
+test(`results do not depend on whether rows are archived, over ${steps} steps`, { timeout: 3_600_000 },
   async () => {
     const random = seeded('cold model');
     const start = performance.now();

@@ -1,5 +1,6 @@
-// Tables whose archived rows lie in another storage: a second folder, S3, Azure, Google, and the S3 endpoint that the
-// environment names as for tests/unit/blob/test_store.c. Then what becomes of them when the storage does not work.
+// Tests tables whose archived rows are in another storage: a second directory, S3, Azure, Google Cloud Storage, and the
+// S3 endpoint configured in the environment (as for tests/unit/blob/test_store.c). Also tests their behavior when the
+// storage fails.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -19,16 +20,16 @@ const quote = (value: unknown) =>
 const plain = (rows: unknown[][]) =>
   rows.map((row) => row.map((v) => (typeof v === 'string' && /^-?\d+$/.test(v) ? Number(v) : v)));
 
-const fromFiles = { 'storage.resident_bytes': 0 }; // no partition stays in memory, however often it is read
+const fromFiles = { 'storage.resident_bytes': 0 }; // disables the partition cache, so that reads use the files
 
 interface Place {
-  create: string; // what follows CREATE STORAGE id
+  create: string; // the part of the statement after CREATE STORAGE id
   objects(): Promise<string[]>;
   damage?: Damage;
   proxy?: TroubledStore;
   stop(): Promise<void>;
 }
-type Damage = (table: string, how: 'flip' | 'remove') => void; // of its only file
+type Damage = (table: string, how: 'flip' | 'remove') => void; // applies to the table's only archived file
 
 const flip = (bytes: Buffer) => {
   bytes[bytes.length >> 1]! ^= 1;
@@ -77,7 +78,7 @@ async function remote(start: () => Promise<ObjectStore>): Promise<Place> {
 const places: Record<string, () => Promise<Place>> = {
   'a second folder': folder,
   S3: () => remote(startS3),
-  ...(long && { Azure: () => remote(startAzure) }), // Its emulator takes seconds to start.
+  ...(long && { Azure: () => remote(startAzure) }), // The Azure emulator takes seconds to start.
   Google: () => remote(startGcs),
 };
 const named = namedS3();
@@ -87,7 +88,7 @@ if (named) {
 
 const emptyCache = (server: Server) => rmSync(join(server.dataDir, 'cache'), { recursive: true, force: true });
 
-describe('rows archived elsewhere', { concurrency: false }, () => {
+describe('rows archived in another storage', { concurrency: false }, () => {
   const open: { name: string; table: string; storage: string; place: Place }[] = [];
   let server: Server;
   let root: Client;
@@ -120,7 +121,7 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
   }
 
   for (const [i, name] of Object.keys(places).entries()) {
-    test(`in ${name}: are read, changed and merged`, async () => {
+    test(`can be read, changed and compacted in ${name}`, async () => {
       const { table, storage, place } = open[i]!;
       await root.ok(`CREATE STORAGE ${storage} ${place.create}`);
       await root.ok(
@@ -129,7 +130,7 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
       await ann.ok(`INSERT INTO ${table} SELECT i, 'r' || (i % 10), i FROM generate_series(1, 12000) AS g(i)`);
       await root.ok(`INSERT INTO ${table} VALUES (1, 'of root', 1)`);
       assert.match((await flush(root, table))!, /12001 rows, 2 files/);
-      assert.equal((await place.objects()).length, 4); // with the manifests
+      assert.equal((await place.objects()).length, 4); // two files and their manifests
       await holds(table, false);
       assert.equal((await ann.ok(`UPDATE ${table} SET n = -1 WHERE id = 7`)).row_count, 1);
       assert.equal((await ann.ok(`DELETE FROM ${table} WHERE id = 8`)).row_count, 1);
@@ -140,16 +141,16 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
       await holds(table, true);
     });
   }
-  test('are there after a restart, from the copies of their files', async () => {
+  test('are read from locally cached files after a restart', async () => {
     await server.restart();
-    // Only reads count: a start repeats the deletion of merged files if the stop interrupted it.
+    // Count only reads, because startup repeats the deletion of merged files if the shutdown interrupted it.
     const reads = open.map(({ place }) => place.proxy?.reads);
     for (const { table } of open) {
       await holds(table, true);
     }
     assert.deepEqual(open.map(({ place }) => place.proxy?.reads), reads);
   });
-  test('and without copies: the newest ones for at most 3 requests', async () => {
+  test('need at most 3 requests to read the newest rows with an empty cache', async () => {
     await server.stop();
     emptyCache(server);
     await server.start();
@@ -163,7 +164,7 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
       await holds(table, true);
     }
   });
-  test('go with their table', async () => {
+  test('are deleted with their table', async () => {
     for (const { table, storage, place } of open) {
       await root.fail(
         `DROP STORAGE ${storage}`, undefined, /Cannot drop storage 'other\d': 1 table\(s\) still using it/);
@@ -174,7 +175,7 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
   });
 });
 
-describe('a storage that does not work', { concurrency: false }, () => {
+describe('a failing storage', { concurrency: false }, () => {
   let place: Place;
   let proxy: TroubledStore;
   let server: Server;
@@ -210,7 +211,7 @@ describe('a storage that does not work', { concurrency: false }, () => {
   }
   const all = async () => Number(await root.value('SELECT count(v) FROM r.m'));
 
-  test('for a moment is asked again', async () => {
+  test('is retried after a transient error', async () => {
     for (const trouble of [
       { kind: 'status', status: 500, code: 'InternalError' }, { kind: 'stall' }, { kind: 'truncate' }
     ] as const) {
@@ -231,7 +232,7 @@ describe('a storage that does not work', { concurrency: false }, () => {
     ['bytes are wrong', { kind: 'damage' }, /checksum/],
   ] as const;
   for (const [name, trouble, why] of troubles) {
-    test(`${name}: an error says so, everything else is served`, async () => {
+    test(`${name}: the error names the cause, and other data is still served`, async () => {
       await cold();
       await proxy.make(trouble);
       const far = all().then(
@@ -248,7 +249,7 @@ describe('a storage that does not work', { concurrency: false }, () => {
     });
   }
 
-  test('takes no rows, and none is lost', async () => {
+  test('delays a flush without losing rows', async () => {
     await proxy.make({ kind: 'refuse' });
     const job = jobOf(await root.message('STORAGE FLUSH TABLE r.m'))!;
     await eventually(
@@ -273,7 +274,7 @@ describe('a storage that does not work', { concurrency: false }, () => {
   });
 });
 
-describe('copies of remote files', { concurrency: false }, () => {
+describe('cached copies of remote files', { concurrency: false }, () => {
   const most = 200_000;
   const tables = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `r.${name}`);
   let place: Place;
@@ -304,20 +305,20 @@ describe('copies of remote files', { concurrency: false }, () => {
   const copies = () => readdirSync(folder()).map((name) => join(folder(), name));
   const count = async (table: string) => Number(await root.value(`SELECT count(v) FROM ${table}`));
 
-  test('are made once, however many want them', async () => {
+  test('are downloaded only once for concurrent queries', async () => {
     const { reads } = proxy;
     assert.deepEqual(
       await Promise.all(Array.from({ length: 12 }, () => count('r.a'))), Array.from({ length: 12 }, () => 1500));
     assert.equal(proxy.reads - reads, 1);
   });
-  test('take no more room than they may', async () => {
+  test('stay within storage.cache_bytes', async () => {
     for (const table of [...tables, ...tables]) {
       assert.equal(await count(table), 1500);
       const bytes = copies().reduce((sum, file) => sum + statSync(file).size, 0);
       assert.ok(bytes > 0 && bytes <= most, `${bytes} bytes`);
     }
   });
-  test('that a crash has damaged or left unfinished are made again', async () => {
+  test('are downloaded again if a crash left them corrupt or incomplete', async () => {
     await server.stop();
     for (const file of copies()) {
       const bytes = readFileSync(file);
@@ -332,7 +333,7 @@ describe('copies of remote files', { concurrency: false }, () => {
     }
     assert.equal(copies().includes(left), false);
   });
-  test('do without a disk that is full', { skip: withoutSmallDisks() }, async () => {
+  test('work on a small disk, and report an error if it is full', { skip: withoutSmallDisks() }, async () => {
     await server.stop();
     rmSync(folder(), { recursive: true });
     const disk = new SmallDisk(160 / 1024, folder());
@@ -354,10 +355,10 @@ describe('copies of remote files', { concurrency: false }, () => {
   });
 });
 
-describe('a file that is damaged or gone', { concurrency: false }, () => {
+describe('a corrupt or missing archived file', { concurrency: false }, () => {
   for (const [name, open] of Object.entries(
     { 'the own folder': undefined, 'a second folder': folder, Google: () => remote(startGcs) })) {
-    test(`in ${name} is named, other data is served`, async () => {
+    test(`in ${name} is named in the error, and other data is still served`, async () => {
       const server = await Server.start({ env, config: fromFiles });
       const place = await open?.();
       const root = server.root();

@@ -1,5 +1,5 @@
-// Archived files whose statistics say that no row can pass a WHERE are left out, whatever else the statement does: its
-// result is that of a table whose rows never moved.
+// Tests that archived files are skipped if their statistics show that no row can match the WHERE clause. Every result
+// must equal that of a table with only hot rows.
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { Copy } from './lib/copy.js';
 import type { Client } from './lib/http.js';
 import { Server } from './lib/server.js';
 
-const parts = 6; // of 100 rows, each a file
+const parts = 6; // number of archived files, with 100 rows each
 let server: Server;
 let root: Client;
 before(async () => {
@@ -21,13 +21,13 @@ after(async () => {
   await server.stop();
 });
 
-// Files read by a SELECT.
+// Returns the number of archived files that a SELECT reads.
 async function read(sql: string): Promise<number> {
   const text = (await root.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
   return Number(/Archived files read: (\d+) of \d+/.exec(text)?.[1] ?? assert.fail(text));
 }
 
-describe('files that cannot match', { concurrency: false }, () => {
+describe('skipping archived files that cannot match', { concurrency: false }, () => {
   const tables = ['k.hot', 'k.cold'];
   const long = 'x'.repeat(80);
   before(async () => {
@@ -57,17 +57,17 @@ describe('files that cannot match', { concurrency: false }, () => {
     }
   });
 
-  // A condition, and how many of the six files it may need.
+  // Each case is a condition and the number of the six files that it must read.
   const cases: [string, number][] = [
     ["at > '2026-01-22'", 1],
     ["'2026-01-05' > at", 1],
-    ["at > TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 2], // the last of a file
+    ["at > TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 2], // the boundary is the last row of a file
     ["at >= TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 3],
     ["at BETWEEN '2026-01-06' AND '2026-01-07'", 1],
     ["at > '2026-01-22' AND name LIKE '%5'", 1],
     ["at > '2027-01-01'", 0],
     ["at < '2026-01-05' AND at > '2026-01-22'", 0],
-    ["at < '2026-01-05' OR at > '2026-01-22'", 6], // nothing that all rows must meet
+    ["at < '2026-01-05' OR at > '2026-01-22'", 6], // an OR gives no bound that all rows must satisfy
     ["NOT at > '2026-01-05'", 6],
     ['at > NULL', 0],
     ['at = DATE \'2026-01-02\'', 1],
@@ -77,36 +77,36 @@ describe('files that cannot match', { concurrency: false }, () => {
     ['price < 99.254', 1],
     ['price IN (1.25, 301.25, 9999999999999)', 2],
     ['price > 1e300', 6], // compared as doubles
-    ['ratio > 130', 2], // NaN is above all
+    ['ratio > 130', 2], // NaN sorts above all other values
     ["ratio = 'NaN'", 1],
     ['ratio < 10', 1],
     ['old IS NULL', 3],
     ['old IS NOT NULL', 3],
     ['old > 0', 3],
     ['old = 2147483648', 0],
-    ['old < 2147483648', 6], // no bound in the column's type
+    ['old < 2147483648', 6], // the bound is outside the range of the column's type
     ['ratio IS NULL', 6],
     ['at IS NULL', 0],
     [`name = 'A${long}7'`, 1],
-    [`name > 'F${long}'`, 1], // cut
+    [`name > 'F${long}'`, 1], // the statistics hold truncated strings
     [`name > 'F${'x'.repeat(60)}y'`, 0],
     [`name < 'A${'x'.repeat(60)}'`, 0],
     [`name < 'B'`, 1],
-    ['late = 7', 3], // what older rows read
+    ['late = 7', 3], // older rows read the column's default
     ['late > 500', 1],
     ['late IS NULL', 0],
-    ["wide = 'w5'", 3], // older ones had another type
+    ["wide = 'w5'", 3], // the column had a different type in older files
     ["wide = '5'", 3],
     ['_seq > 0 AND old > 400', 1],
-    ["room = 1 AND at > '2026-01-22'", 1], // by index
+    ["room = 1 AND at > '2026-01-22'", 1], // uses the index
   ];
   const first: [string, number][] = [
     ['ORDER BY at DESC LIMIT 5', 1],
     ['ORDER BY at LIMIT 5 OFFSET 3', 1],
     ['ORDER BY at DESC, id LIMIT 101', 2],
-    ['ORDER BY old DESC, id LIMIT 5', 6], // NULLs are above all
+    ['ORDER BY old DESC, id LIMIT 5', 6], // NULLs sort above all other values
     ['ORDER BY old DESC NULLS LAST LIMIT 5', 1],
-    ['ORDER BY ratio DESC NULLS LAST LIMIT 2', 2], // NaN is above all
+    ['ORDER BY ratio DESC NULLS LAST LIMIT 2', 2], // NaN sorts above all other values
     ['ORDER BY name DESC LIMIT 3', 1],
     ['ORDER BY at + INTERVAL \'1 hour\' DESC LIMIT 5', 6],
     ['WHERE room = 1 ORDER BY at DESC LIMIT 5', 1],
@@ -129,7 +129,7 @@ describe('files that cannot match', { concurrency: false }, () => {
   }
 });
 
-describe('many archived rows', { concurrency: false }, () => {
+describe('a table with many archived rows', { concurrency: false }, () => {
   const each = 12_000;
   const dir = () => join(server.dataDir, 'storage/user/root/k/many');
   before(async () => {
@@ -142,13 +142,13 @@ describe('many archived rows', { concurrency: false }, () => {
   });
   const plain = async (sql: string) => (await root.rows(sql)).map((row) => row.map(Number));
 
-  test('in DuckDB', async () => {
+  test('DuckDB also skips files that cannot match', async () => {
     const grouped = 'SELECT room, count(*) FROM k.many WHERE day = 30 GROUP BY room ORDER BY room';
     assert.equal(await read(grouped), 1);
     assert.deepEqual(await plain(grouped), [0, 1, 2, 3].map((room) => [room, 250]));
     assert.equal(
       await read('SELECT count(*) FROM k.many a JOIN k.many b USING (id) WHERE a.day < 2 AND b.day < 20'), 2);
-    // a row that is left out would come back as NULLs
+    // In an outer join, a wrongly skipped row would appear as NULLs.
     assert.deepEqual(
       await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id AND m.day = 30 WHERE m.day IS NULL'),
       [[600]]);
@@ -156,7 +156,7 @@ describe('many archived rows', { concurrency: false }, () => {
       await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id WHERE m.day IS NULL'), [[0]]);
   });
 
-  test('without the files that cannot match', async () => {
+  test('statements succeed even if the files that cannot match are missing', async () => {
     const files = readdirSync(dir()).filter((f) => f.endsWith('.parquet')).sort();
     assert.equal(files.length, 3);
     files.slice(0, 2).forEach((f) => rmSync(join(dir(), f)));

@@ -1,5 +1,5 @@
-// An archived row that is deleted by its key, while nobody listens, is not read. Who resumes from before must hear what
-// it would have heard of a hot row.
+// Tests deleting an archived row by primary key while the table has no subscribers, which does not read the row. A
+// subscriber that resumes from before the deletion must still receive the same old values as for a hot row.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { check, compact, flush } from './lib/cold.js';
@@ -9,7 +9,7 @@ import { Socket, type Change } from './lib/ws.js';
 
 let server: Server;
 let root: Client;
-let from: Record<string, string>; // the newest _seq of each table before anything was deleted
+let from: Record<string, string>; // the highest _seq of each table before any deletion
 before(async () => {
   server = await Server.start();
   root = server.root();
@@ -40,7 +40,7 @@ const remove = async (...ids: number[]) => {
     }
   }
 };
-// The old values that a subscriber gets who resumes from before the deletions.
+// Returns the old values that a subscriber receives when it resumes from before the deletions.
 async function heard(table: string, query: string): Promise<unknown[]> {
   const socket = await Socket.open(root);
   try {
@@ -66,7 +66,7 @@ async function same(n: number): Promise<void> {
   }
 }
 
-test('who resumes hears the old values, before and after the deletion is archived, and after a restart', async () => {
+test('a resumed subscription gets the old values, also after a flush and a restart', async () => {
   await fill();
   await remove(7, 8, 9);
   await same(3);
@@ -80,7 +80,7 @@ test('who resumes hears the old values, before and after the deletion is archive
   assert.equal(Number(await root.value('SELECT count(*) FROM u.cold')), 96);
 });
 
-test('or the key alone when the row is in no file any more', async () => {
+test('a resumed subscription gets only the key if compaction has removed the row', async () => {
   await fill();
   await remove(7, 8);
   await compact(root, 'u.cold');
@@ -92,7 +92,7 @@ test('or the key alone when the row is in no file any more', async () => {
   assert.deepEqual(await heard('u.cold', queries[1]!), keys);
 });
 
-test('what needs the values gets them', async () => {
+test('RETURNING, filters, subscribers and unique indexes get the values of a deleted row', async () => {
   await fill();
   assert.deepEqual(await root.rows("DELETE FROM u.cold WHERE id = 5 AND k = 'k5' RETURNING v"), [['text 5']]);
   assert.equal((await root.ok("DELETE FROM u.cold WHERE id = 6 AND k = 'k6' AND a = 1")).row_count, 0);
@@ -112,7 +112,7 @@ test('what needs the values gets them', async () => {
   assert.equal(await root.value('SELECT v FROM u.cold WHERE id = 11'), 'text 11');
 });
 
-test('--check', async () => {
+test('--check accepts deletions of rows that were not read', async () => {
   await fill();
   await remove(1, 2);
   await server.kill();

@@ -1,4 +1,5 @@
-// Work that a commit causes is bounded: standing queries, conditions of topic sources, live queries and STREAM tables.
+// Tests that the work caused by a commit is bounded for standing queries, conditions of topic sources, live queries and
+// STREAM tables.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -40,7 +41,7 @@ async function countCommits(action: () => Promise<unknown>): Promise<number> {
   return (await metric('commit_commands_count')) - before;
 }
 
-test('a large transaction is matched in steps, and its messages are there when it returns', async () => {
+test('a large transaction is matched in steps, and its messages are published before it returns', async () => {
   const topic = await create('large', "'USER'", 'FROM QUERY (SELECT * FROM large.t WHERE n > 0)');
   await root.ok('ALTER TOPIC large.q ADD QUERY total (SELECT sum(n) FROM large.t)');
   assert.equal(await countCommits(() => ann.ok('INSERT INTO large.t VALUES (0, 1)')), 1);
@@ -54,7 +55,7 @@ test('a large transaction is matched in steps, and its messages are there when i
     Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`));
 });
 
-test('slow expressions count against the same budget', async () => {
+test('slow expressions in a standing query count against the commit budget', async () => {
   const topic = await create('slow', "'USER'", "FROM QUERY (SELECT id FROM slow.t WHERE title ~* '(help|asap).*now')");
   const commits = await countCommits(() => ann.ok(
     `INSERT INTO slow.t SELECT i, 0, repeat('help ', 800) || CASE i WHEN 100 THEN 'now' ELSE '' END ${series(100)}`));
@@ -151,7 +152,7 @@ test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () =>
 });
 
 for (const [ns, fault] of [['failure', 'standing.backlog:2'], ['crash', 'standing.backlog:2!']]) {
-  test(`queries catch up after a ${ns} between two steps`, async () => {
+  test(`standing queries catch up after a ${ns} between two steps`, async () => {
     const topic = await create(ns, "'USER'", `FROM QUERY (SELECT id FROM ${ns}.t)`);
     await untilCurrent(root);
     env.KALAMDB_FAULT = fault;

@@ -1,5 +1,5 @@
-// Many clients at once: one row wins a key, no update is lost, statements are whole, schema changes in the middle of
-// everything.
+// Tests many concurrent clients: only one insert of a key succeeds, no update is lost, statements are atomic, and
+// schema changes are safe during reads, writes and subscriptions.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -20,7 +20,7 @@ after(async () => {
 
 describe('concurrency', { concurrency: false }, () => {
   for (const type of ['USER', 'SHARED']) {
-    test(`${type}: of many inserts of one key exactly one succeeds`, async () => {
+    test(`${type}: exactly one of many concurrent inserts of a key succeeds`, async () => {
       await root.message(`CREATE TABLE c.key_${type} (id INT PRIMARY KEY, who INT) WITH (TYPE='${type}')`);
       for (let id = 0; id < scaled(30); id++) {
         const replies = await Promise.all(
@@ -50,7 +50,7 @@ describe('concurrency', { concurrency: false }, () => {
       assert.deepEqual(await root.rows(`SELECT v, w FROM c.sum_${type} ORDER BY id`),
         [[String(16 * n), String(-16 * n)], [String(8 * n), String(-8 * n)]]);
     });
-    test(`${type}: a reader sees statements whole`, async () => {
+    test(`${type}: a reader never sees part of a statement`, async () => {
       await root.message(`CREATE TABLE c.whole_${type} (id BIGINT PRIMARY KEY, v INT) WITH (TYPE='${type}')`);
       let stop = false;
       let reads = 0;
@@ -81,7 +81,7 @@ describe('concurrency', { concurrency: false }, () => {
     });
   }
 
-  test('ALTER, DROP and CREATE while others write, read and subscribe', { timeout: 120_000 }, async () => {
+  test('ALTER, DROP and CREATE are safe during writes, reads and subscriptions', { timeout: 120_000 }, async () => {
     const random = seeded('schema changes');
     const tables = ['a', 'b', 'c'].map((t) => `c.ddl_${t}`);
     const create = (t: string) =>
@@ -157,7 +157,7 @@ describe('concurrency', { concurrency: false }, () => {
     }
   });
 
-  test('a dropped table leaves nothing to a new one of its name, also after a crash', async () => {
+  test('a new table inherits no rows from a dropped table of the same name, even after a crash', async () => {
     const user = await server.createUser('dropper');
     for (let i = 0; i < 5; i++) {
       await root.ok("CREATE TABLE c.again (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
@@ -175,7 +175,7 @@ describe('concurrency', { concurrency: false }, () => {
     assert.deepEqual(await user.rows('SELECT id, v FROM c.again'), [[1, 'new']]);
   });
 
-  test('a burst of requests: answered or told to come back', { timeout: 60_000 }, async () => {
+  test('each request of a burst succeeds or gets 503 with Retry-After', { timeout: 60_000 }, async () => {
     await root.ok("CREATE TABLE c.burst (id BIGINT PRIMARY KEY) WITH (TYPE='SHARED')");
     const replies = await Promise.all(
       Array.from({ length: long ? 3000 : 1000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)));

@@ -1,5 +1,6 @@
-// What docker/compose.cluster.yml and docker/kubernetes.yml start, on this machine: the same environment, the addresses
-// and folders apart, and their checks. No container engine is needed.
+// Runs the clusters that docker/compose.cluster.yml and docker/kubernetes.yml describe as local processes, so no
+// container engine is needed. The servers get the same environment variables, except for addresses and directories, and
+// the same health checks.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -7,7 +8,7 @@ import { join, resolve } from 'node:path';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-// @ts-expect-error it has no types
+// @ts-expect-error this module has no type declarations
 import utils from 'playwright-core/lib/utilsBundle';
 import { freePort } from './lib/ports.js';
 import { eventually } from './lib/random.js';
@@ -23,7 +24,7 @@ interface Container {
   env: Record<string, string>;
 }
 
-/** Each name of a container stands for a port of this machine. */
+/** Starts a server for each container, replacing the containers' addresses with free local ports. */
 async function start(containers: Container[]): Promise<Server[]> {
   const ports = new Map<string, number>();
   for (const { name } of containers) {
@@ -53,13 +54,13 @@ interface Service {
   healthcheck: { test: string[] };
 }
 
-test('docker/compose.cluster.yml starts one database', { timeout: 60_000 }, async () => {
+test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
   const [file] = read<{ services: Record<string, Service>; volumes: object }>('compose.cluster.yml');
   const services = Object.entries(file!.services);
   assert.deepEqual(services.flatMap(([, { ports }]) => ports), ['8080:8080', '8081:8080', '8082:8080']);
   const volumes = services.flatMap(([, one]) => one.volumes.map((volume) => volume.split(':')[0]!));
   assert.deepEqual([...new Set(volumes)].sort(), Object.keys(file!.volumes).sort());
-  assert.equal(new Set(volumes).size, 4); // one each, and one for all
+  assert.equal(new Set(volumes).size, 4); // one volume per node, and one shared volume
 
   const secret = join(makeTempDir(), 'secret');
   mkdirSync(secret);
@@ -74,7 +75,7 @@ test('docker/compose.cluster.yml starts one database', { timeout: 60_000 }, asyn
   const check = (node: Server) =>
     promisify(execFile)(cliBinary, ['-p', String(node.port), ...args], { env: cleanEnv(node.dir) });
   await Promise.all([nodes[0]!.kill(), nodes[1]!.kill()]);
-  assert.match((await check(nodes[2]!)).stdout, /live/); // nothing is to be restarted that waits for the others
+  assert.match((await check(nodes[2]!)).stdout, /live/); // a node that is waiting for a quorum must not be restarted
   await assert.rejects(check(nodes[0]!));
   await Promise.all([nodes[0]!.start(), nodes[1]!.start()]);
   await eventually(async () =>
@@ -105,7 +106,7 @@ interface Manifest {
   };
 }
 
-test('docker/kubernetes.yml starts one database', { timeout: 60_000 }, async () => {
+test('docker/kubernetes.yml starts a working cluster', { timeout: 60_000 }, async () => {
   const manifests = read<Manifest>('kubernetes.yml');
   const { spec } = manifests.find(({ kind }) => kind === 'StatefulSet')!;
   const members = manifests.find(({ kind, metadata }) => kind === 'Service' && metadata.name === spec.serviceName)!;

@@ -1,5 +1,5 @@
-// COPY .. FROM STDIN: rows as the body of a request. What cannot go in is told; how far an import is survives both
-// sides, so that no row is lost or comes twice.
+// Tests COPY ... FROM STDIN, which reads rows from the request body. Invalid rows are reported. The progress of an
+// import survives a failure of the client or the server, so that no row is lost or duplicated.
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import {after, before, describe, test} from 'node:test';
@@ -36,7 +36,7 @@ async function copied(client: Client, sql: string, body: string, key?: string, r
     assert.equal(reply.http, 200, JSON.stringify(reply.error));
     return {rows : reply.results[0]!.row_count, leftOut : reply.results[1]?.rows ?? []};
 }
-// A request whose body goes on.
+// Starts a COPY request and leaves its body open. Returns the request and a promise of the response text.
 function begin(client: Client, sql: string, rest = '', headers = {}) {
     const request = http.request(server.url + address(sql, rest),
         {method : 'POST', headers : {authorization : `Bearer ${client.token}`, ...headers}});
@@ -69,7 +69,7 @@ describe('formats', () => {
             assert.deepEqual(await root.rows('SELECT id, body, n, meta FROM c.f ORDER BY id'), wanted);
         });
     }
-    test('in the encoding that is said, and characters that are none are refused with their row', async () => {
+    test('ENCODING is applied, and a row with an invalid character is rejected', async () => {
         await root.all('CREATE TABLE c.words (id INT PRIMARY KEY, body TEXT)');
         const text = Buffer.from('1,M\xfcller\r2,\x81\r3,\x80\r', 'latin1');
         const sql = "COPY c.words FROM STDIN (FORMAT csv, ENCODING 'WIN1252', ON_ERROR ignore)";
@@ -79,7 +79,7 @@ describe('formats', () => {
         assert.deepEqual(results[1]!.rows, [ [ '2', '2', 'it is not valid UTF-8' ] ]);
         assert.deepEqual(await root.rows('SELECT id, body FROM c.words'), [ [ 1, 'Müller' ], [ 3, '€' ] ]);
     });
-    test('JSON that has no text is refused with its row', async () => {
+    test('a JSON row with a NUL or an unpaired surrogate is rejected', async () => {
         const rows = [ 'a\\u0000b', '\\ud800', '\\ud83d\\ude00' ]
             .map((body, i) => `{"id":${10 + i},"body":"${body}"}`);
         const {leftOut} =
@@ -88,7 +88,7 @@ describe('formats', () => {
         assert.match(String(leftOut[0]![2]), /^body: unsupported Unicode escape sequence/);
         assert.deepEqual(await root.rows('SELECT body FROM c.words WHERE id >= 10'), [ [ '\u{1f600}' ] ]);
     });
-    test('what is not understood is named', async () => {
+    test('errors name the invalid option, table or column', async () => {
         for (const [sql, why] of [[ 'COPY c.f FROM STDIN (FORMAT binary)', /"binary" not recognized/],
                  [ "COPY c.f FROM STDIN (ENCODING 'EBCDIC')", /"EBCDIC" is not a valid encoding/],
                  [ 'COPY c.f FROM STDIN (FORCE_NULL (id))', /option "FORCE_NULL" not recognized/],
@@ -107,10 +107,10 @@ describe('formats', () => {
     });
 });
 
-describe('rows that cannot go in', () => {
+describe('invalid rows', () => {
     const text = '1,1\nx,2\n3,300\n4,4,4\n5,\n1,6\n"7,7\n8,8\n';
     before(() => root.all('CREATE TABLE c.bad (id INT PRIMARY KEY, n INT CHECK (n < 100), UNIQUE (n))'));
-    test('the first ends the import, and those before it stay', async () => {
+    test('the first invalid row stops the import, and earlier rows stay', async () => {
         const reply = await copy(root, 'COPY c.bad FROM STDIN CSV', text);
         assert.equal(reply.http, 400);
         assert.match(reply.error!.message, /line 2: id: invalid input syntax/);
@@ -121,7 +121,7 @@ describe('rows that cannot go in', () => {
         assert.deepEqual(await root.rows('SELECT id FROM c.bad'), [ [ 1 ] ]);
         await root.all('DELETE FROM c.bad WHERE TRUE');
     });
-    test('or they are left out and told', async () => {
+    test('ON_ERROR ignore skips and reports invalid rows', async () => {
         const {rows, leftOut} =
             await copied(root, 'COPY c.bad FROM STDIN (FORMAT csv, ON_ERROR ignore)', `${text}9,8\n`);
         assert.equal(rows, 3);
@@ -130,26 +130,26 @@ describe('rows that cannot go in', () => {
         assert.match(String(leftOut[5]![2]), /unique constraint/);
         assert.deepEqual(await root.rows('SELECT id, n FROM c.bad ORDER BY id'), [ [ 1, 1 ], [ 5, null ], [ 8, 8 ] ]);
     });
-    test('up to a limit', async () => {
+    test('REJECT_LIMIT limits the number of skipped rows', async () => {
         const sql = 'COPY c.bad FROM STDIN (FORMAT csv, REJECT_LIMIT 2)';
         const reply = await copy(root, sql, '1,50\n1,51\n20,20\n1,52\n21,21\n');
         assert.match(reply.error!.message, /line 4: Primary key/);
         assert.deepEqual(await root.rows('SELECT id FROM c.bad WHERE id >= 20'), [ [ 20 ] ]);
     });
-    test('of the table and of the text together', async () => {
+    test('constraint violations and parse errors both count toward REJECT_LIMIT', async () => {
         await root.all('CREATE TABLE c.both (id INT PRIMARY KEY)');
         const ids = Array.from({length : 3000}, (_, i) => `${i}\n`).join('');
         const reply = await copy(root, 'COPY c.both FROM STDIN (REJECT_LIMIT 3)', `0\n0\n${ids}x\ny\n`);
         assert.match(reply.error?.message ?? JSON.stringify(reply.results), /line 3004: id: invalid input/);
     });
-    test('those that are there already are passed over on request', async () => {
+    test('ON_CONFLICT ignore skips rows that already exist', async () => {
         assert.deepEqual(await copied(root, 'COPY c.bad FROM STDIN (FORMAT csv, ON_CONFLICT ignore)', '1,1\n30,30\n'),
             {rows : 1, leftOut : []});
     });
 });
 
-describe('for whom', () => {
-    test('rows of a USER table are those of the caller, or of another for who may act for him', async () => {
+describe('table types and permissions', () => {
+    test('rows of a USER table belong to the caller, or to the user of an authorized EXECUTE AS', async () => {
         await root.all("CREATE TABLE c.own (n INT) WITH (TYPE = 'USER')");
         await copied(ann, 'COPY c.own FROM STDIN', '1\n');
         await copied(root, "EXECUTE AS USER 'ann' (COPY c.own FROM STDIN)", '2\n');
@@ -157,11 +157,11 @@ describe('for whom', () => {
         assert.equal(await root.value('SELECT count(*) FROM c.own'), '0');
         assert.equal((await copy(ann, "EXECUTE AS USER 'root' (COPY c.own FROM STDIN)", '2\n')).http, 403);
     });
-    test('a SHARED table wants the role that INSERT wants', async () => {
+    test('COPY into a SHARED table requires the same role as INSERT', async () => {
         await root.all("CREATE TABLE c.ours (n INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')");
         assert.equal((await copy(ann, 'COPY c.ours FROM STDIN', '1\n')).http, 403);
     });
-    test('a STREAM table takes rows, but knows no key', async () => {
+    test('a STREAM table accepts rows but rejects an Idempotency-Key', async () => {
         await root.all("CREATE TABLE c.passing (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
         assert.equal((await copied(ann, 'COPY c.passing FROM STDIN', '1\n2\n')).rows, 2);
         assert.match((await copy(ann, 'COPY c.passing FROM STDIN', '1\n', 'k')).error!.message, /STREAM/);
@@ -170,7 +170,7 @@ describe('for whom', () => {
 
 describe('an import with an Idempotency-Key', () => {
     const sql = (table: string) => `COPY ${table} FROM STDIN (FORMAT csv, ON_ERROR ignore)`;
-    test('comes once, whole or in parts, and says again what was left out', async () => {
+    test('is applied once, whole or in parts, and a retry reports the skipped rows again', async () => {
         await root.all('CREATE TABLE c.once (n INT, body TEXT)');
         const text = `${lines(2500)}x,y\n${lines(500, 2500)}`;
         const first = await copied(root, sql('c.once'), text, 'k1');
@@ -187,7 +187,7 @@ describe('an import with an Idempotency-Key', () => {
         const anew = await copied(root, sql('c.once'), text, 'k1');
         assert.equal(anew.rows, 3000, 'a new table knows nothing of the old one');
     });
-    test('keeps its key from every other request, also the same one for another user', async () => {
+    test('rejects reuse of the key by another request, including the same COPY for another user', async () => {
         await root.all('CREATE TABLE c.mine (n INT, body TEXT) WITH (TYPE = \'USER\')');
         await root.all('CREATE TABLE c.stranger (n INT, body TEXT)');
         const as = (user: string) => `EXECUTE AS USER '${user}' (COPY c.mine FROM STDIN (FORMAT csv))`;
@@ -200,14 +200,14 @@ describe('an import with an Idempotency-Key', () => {
         assert.equal(Number(await root.value('SELECT count(*) FROM c.mine')), 0);
         assert.equal(Number(await root.value('SELECT count(*) FROM c.stranger')), 0);
     });
-    test('goes on behind as many rows as may be left out', async () => {
+    test('can be retried after skipping 999 rows with long errors', async () => {
         await root.all('CREATE TABLE c.faults (n INT, body TEXT)');
         const text = lines(10_000).replace(/^\d+0(?=,)/gm, `${'x'.repeat(300)}`), left = 1000 - 1;
         const first = await copied(root, sql('c.faults'), text, 'k4');
         assert.deepEqual([first.rows, first.leftOut.length], [ 10_000 - left, left ]);
         assert.deepEqual(await copied(root, sql('c.faults'), text, 'k4'), first);
     });
-    test('is sent by two at once, and each row comes once', async () => {
+    test('inserts each row once when it is sent several times concurrently', async () => {
         await root.all('CREATE TABLE c.two (n INT, body TEXT)');
         const text = lines(30_000);
         const replies = await Promise.all([ 1, 2, 3 ].map(() => copy(root, sql('c.two'), text, 'k2')));
@@ -217,7 +217,7 @@ describe('an import with an Idempotency-Key', () => {
         assert.equal((await copied(root, sql('c.two'), text, 'k2')).rows, 30_000);
         assert.deepEqual(await found('c.two'), sums(30_000));
     });
-    test('outlives a client that goes, and a server that is killed', async () => {
+    test('resumes after a client disconnect and after a server crash', async () => {
         await root.all('CREATE TABLE c.cut (n INT, body TEXT)');
         const text = lines(60_000);
         const half = async (end: (request: http.ClientRequest) => void|Promise<void>, least: number) => {
@@ -237,7 +237,7 @@ describe('an import with an Idempotency-Key', () => {
     });
 });
 
-test('a table that changes meanwhile takes the rest, unless its columns are others', async () => {
+test('ADD COLUMN during COPY fails the import only if it changes the target columns', async () => {
     for (const [columns, why] of [[ '(n, body)', /"row_count":40000/], [ '', /columns of the table have changed/]] as
          const) {
         await root.all('DROP TABLE IF EXISTS c.alter; CREATE TABLE c.alter (n INT, body TEXT)');
@@ -250,7 +250,7 @@ test('a table that changes meanwhile takes the rest, unless its columns are othe
     }
 });
 
-test('live queries and topics get the rows, and others write meanwhile', async () => {
+test('live queries and topics receive the imported rows, and other users can write during the import', async () => {
     await root.all(`CREATE TABLE c.seen (n INT PRIMARY KEY, body TEXT); CREATE TOPIC c.news;
     ALTER TOPIC c.news ADD SOURCE c.seen ON INSERT`);
     await root.all("CREATE TABLE c.other (n INT) WITH (TYPE = 'USER')");
@@ -281,7 +281,7 @@ test('live queries and topics get the rows, and others write meanwhile', async (
     assert.equal(JSON.parse(last!.payload as string).n, 29_999);
 });
 
-test('who looks at what runs sees how much has come', async () => {
+test('system.queries shows the progress of an import', async () => {
     await root.all('CREATE TABLE c.half (n INT PRIMARY KEY, body TEXT)');
     const text = lines(60_000), sql = 'COPY c.half FROM STDIN CSV';
     const seen = () => root.value("SELECT progress FROM system.queries WHERE sql LIKE 'COPY c.half%'");
@@ -299,13 +299,13 @@ test('who looks at what runs sees how much has come', async () => {
     }
 });
 
-test('an import that ends before its text does is answered at once', async () => {
+test('an import that stops early responds without waiting for the rest of the body', async () => {
     await root.all('CREATE TABLE c.early (n INT, body TEXT)');
     const row = '1\tx\n', more = row.repeat(100_000);
     for (const [text, why] of [[ `${row}wrong\n`, /line 2: it has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
          const) {
         const {request, answer} = begin(root, 'COPY c.early FROM STDIN');
-        request.write(text + more); // more than one piece, and no end
+        request.write(text + more); // more than one chunk, and the body is left open
         assert.match(await answer, why);
         request.write(more);
         request.destroy();
@@ -313,7 +313,7 @@ test('an import that ends before its text does is answered at once', async () =>
     assert.equal(await root.value('SELECT count(*) FROM c.early'), '2');
 });
 
-test('a packed body, and one whose sender loses his rights', async () => {
+test('a gzip body is accepted, and an import fails if its user is dropped', async () => {
     await root.all("CREATE TABLE c.rights (n INT, body TEXT) WITH (TYPE = 'USER')");
     const packed = await fetch(server.url + address('COPY c.rights FROM STDIN CSV'), {
         method : 'POST',

@@ -78,7 +78,7 @@ describe('migrations of a USER table', () => {
     await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE TRUE; DROP TABLE u');
   });
 
-  test('are allowed otherwise', async () => {
+  test("are allowed if they do not skip other users' rows", async () => {
     for (const statements of [
       ['ALTER TABLE other ADD COLUMN b INT', 'UPDATE other SET b = a'],
       [add, 'INSERT INTO t VALUES (5, 5, 5)'],

@@ -1,5 +1,5 @@
-// Random transactions of several clients at once, each with definitions and rows. Whatever they meet, the tables are as
-// the last ones that committed have left them, and everything that is stored belongs together.
+// Several clients concurrently run random transactions that mix DDL and DML. Whatever errors they get, the tables must
+// reflect the committed transactions, and the stored data must be consistent.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { Server, serverBinary } from './lib/server.js';
 const random = seeded('random definitions');
 const tables = ['a', 'b', 'c'];
 
-test('random definitions and rows, from several clients', async () => {
+test('random concurrent transactions with DDL and DML leave the database consistent', async () => {
   const server = await Server.start({ config: { 'execution.writers': 3 } });
   const root = server.root();
   await root.all('CREATE NAMESPACE r; CREATE TABLE r.log (n INT PRIMARY KEY, sql TEXT)');
@@ -64,7 +64,7 @@ test('random definitions and rows, from several clients', async () => {
   const before = await state();
   const count = async (t: unknown, where: string) =>
     Number(await root.value(`SELECT count(*) FROM r.${String(t)} ${where}`));
-  for (const [t] of before.filter(([name]) => name !== 'log')) { // by index and by scan
+  for (const [t] of before.filter(([name]) => name !== 'log')) { // index lookups must agree with a scan
     let found = await count(t, 'WHERE v IS NULL');
     for (let v = 0; v < 30; v++) {
       found += await count(t, `WHERE v = ${v}`);

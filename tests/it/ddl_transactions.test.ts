@@ -1,4 +1,4 @@
-// Definitions inside transactions: a migration happens as a whole or not at all, and nobody sees a part of it.
+// Tests DDL inside transactions: a migration is atomic, and no other transaction sees part of it.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -21,7 +21,7 @@ after(async () => {
   await server.stop();
 });
 
-// What there is, as system relations show it.
+// Returns the namespaces, tables and indexes that the system tables list.
 async function definitions(): Promise<unknown> {
   return [
     await root.rows("SELECT name, options FROM system.namespaces ORDER BY 1"),
@@ -40,7 +40,7 @@ const migration = `
   CREATE VIEW app.large AS SELECT id, total FROM app.orders WHERE total > 4;
   INSERT INTO app.versions VALUES ('001_orders')`;
 
-test('a migration in one request: tables, columns, constraints, indexes and rows in one commit', async () => {
+test('a migration in one request commits tables, columns, constraints, indexes and rows atomically', async () => {
   await root.message("CREATE TABLE app.versions (name TEXT PRIMARY KEY)");
   const before = await definitions();
   const twice = `BEGIN; ${migration}; INSERT INTO app.versions VALUES ('001_orders'); COMMIT`;
@@ -59,7 +59,7 @@ test('a migration in one request: tables, columns, constraints, indexes and rows
   assert.deepEqual(await root.rows("SELECT id FROM app.orders WHERE customer = 'bob'"), [['2']]);
 });
 
-test('after a restart, a transaction that only alters leaves room for new tables', async () => {
+test('after a restart and a transaction that only alters a table, a new table starts empty', async () => {
   await root.all('CREATE TABLE app.first (id INT PRIMARY KEY); INSERT INTO app.first VALUES (1)');
   await server.restart();
   await root.all('BEGIN; ALTER TABLE app.first ADD COLUMN x INT; COMMIT');
@@ -68,7 +68,7 @@ test('after a restart, a transaction that only alters leaves room for new tables
   await root.all('DROP TABLE app.first; DROP TABLE app.second');
 });
 
-test('over several requests: the transaction sees its own definitions, nobody else does', async () => {
+test('a transaction over several requests sees its own DDL, and other transactions do not', async () => {
   const open = await Open.begin(root,
     "BEGIN; CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
   await open.all("INSERT INTO app.notes VALUES (1, 'a'); ALTER TABLE app.notes RENAME COLUMN body TO title");
@@ -90,7 +90,7 @@ test('over several requests: the transaction sees its own definitions, nobody el
   assert.deepEqual(await root.rows('SELECT id FROM app.meanwhile'), [[1]]);
 });
 
-test('savepoints take definitions back with the rows', async () => {
+test('ROLLBACK TO a savepoint rolls back both DDL and rows', async () => {
   const open = await Open.begin(root, "BEGIN; CREATE TABLE app.s (id INT PRIMARY KEY, a TEXT)");
   await open.all("INSERT INTO app.s VALUES (1, 'x'); SAVEPOINT one");
   await open.all("ALTER TABLE app.s ADD COLUMN b INT DEFAULT 7; INSERT INTO app.s VALUES (2, 'y', 8)");
@@ -105,7 +105,7 @@ test('savepoints take definitions back with the rows', async () => {
   assert.deepEqual(await root.rows('SELECT count(*) FROM app.versions'), [['1']]);
 });
 
-test('of two that change the same table the second one loses; others do not matter', async () => {
+test('the second of two transactions that alter a table conflicts, and DDL on other tables does not', async () => {
   await root.all("CREATE TABLE app.t (id INT PRIMARY KEY); INSERT INTO app.t VALUES (1)");
   const one = await Open.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN a INT');
   const two = await Open.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN b INT');
@@ -126,7 +126,7 @@ test('of two that change the same table the second one loses; others do not matt
   assert.deepEqual(await root.rows('SELECT id FROM app.race'), [[1]]);
 });
 
-test('ROLLBACK TO does not hide what others have changed', async () => {
+test('ROLLBACK TO does not hide a conflict with concurrent DDL', async () => {
   for (const change of ['CREATE INDEX ON app.late (y)', 'DROP TABLE app.late',
     'ALTER TABLE app.late ADD CONSTRAINT positive CHECK (y > 0)']) {
     for (const own of ['CREATE TABLE app.own (id INT PRIMARY KEY)', 'ALTER TABLE app.late ALTER COLUMN y TYPE INT']) {
@@ -142,7 +142,7 @@ test('ROLLBACK TO does not hide what others have changed', async () => {
   }
 });
 
-test('changes by an index that the transaction has made', async () => {
+test('UPDATE and DELETE can use an index that was created in the same transaction', async () => {
   await root.all(`BEGIN; CREATE TABLE app.fresh (id INT PRIMARY KEY, y INT, z INT UNIQUE);
     CREATE INDEX ON app.fresh (y);
     INSERT INTO app.fresh VALUES (1, 5, 1), (2, 6, 2), (3, 7, 3);
@@ -152,7 +152,7 @@ test('changes by an index that the transaction has made', async () => {
   await root.all('DROP TABLE app.fresh');
 });
 
-test('rows that others write meanwhile have to fit the new definition', async () => {
+test('the commit fails if a concurrently written row violates the new definition', async () => {
   await root.all('CREATE TABLE app.fit (id INT PRIMARY KEY, n INT, s TEXT); ' +
     "INSERT INTO app.fit SELECT n, n, n::TEXT FROM generate_series(1, 100) g(n)");
   const changes = [
@@ -165,10 +165,10 @@ test('rows that others write meanwhile have to fit the new definition', async ()
     const wrong = await Open.begin(root, `BEGIN; ${sql}`);
     await root.all(`INSERT INTO app.fit VALUES (${1000 + i}, ${n}, ${s})`);
     await wrong.fails('COMMIT', '40001');
-    assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql); // and the statement says why
+    assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql); // a retry reports the violation
     await root.all(`DELETE FROM app.fit WHERE id = ${1000 + i}`);
     const right = await Open.begin(root, `BEGIN; ${sql}`);
-    if (!sql!.includes('UNIQUE')) { // which rests on every row
+    if (!sql!.includes('UNIQUE')) { // a unique index has every row in its read set
       await root.all(`INSERT INTO app.fit VALUES (${2000 + i}, 5, '${2000 + i}')`);
     }
     await right.all('COMMIT');
@@ -199,7 +199,7 @@ test('readers see rows and definitions change together', async () => {
   await Promise.all(readers);
 });
 
-test('a dropped table goes with its rows, and another one can have its name', async () => {
+test('a transaction can drop a table with its rows and give its name to another table', async () => {
   await root.all("CREATE TABLE app.old (id INT PRIMARY KEY, a TEXT); " +
     "INSERT INTO app.old SELECT n, 'x' FROM generate_series(1, 30000) g(n)");
   await root.all("BEGIN; CREATE TABLE app.new (id INT PRIMARY KEY, b TEXT); " +
@@ -211,7 +211,7 @@ test('a dropped table goes with its rows, and another one can have its name', as
     await root.rows("SELECT status FROM system.jobs WHERE job_type = 'cleanup' AND status <> 'completed'"), []));
 });
 
-test('live queries: of a table that the transaction makes, and of one that it changes', async () => {
+test('live queries work on tables that a transaction creates or alters', async () => {
   await root.all("CREATE TABLE app.live (id INT PRIMARY KEY); INSERT INTO app.live VALUES (1)");
   const socket = await Socket.open(root);
   socket.subscribe('old', 'SELECT * FROM app.live');
@@ -231,7 +231,7 @@ test('live queries: of a table that the transaction makes, and of one that it ch
   await socket.close();
 });
 
-test('topics get the rows of the transaction that makes them', async () => {
+test('a topic receives the rows of the transaction that creates it', async () => {
   const made = "BEGIN; CREATE TABLE app.source (id INT PRIMARY KEY, a TEXT); CREATE TOPIC app.news; " +
     "ALTER TOPIC app.news ADD SOURCE app.source ON INSERT; INSERT INTO app.source VALUES (1, 'x'); " +
     `PUBLISH TO app.news VALUE '{"id":0}'`;
@@ -244,7 +244,7 @@ test('topics get the rows of the transaction that makes them', async () => {
   assert.deepEqual(await root.rows("SELECT topic_id FROM system.topics WHERE name = 'news'"), []);
 });
 
-test('what cannot be taken back is refused by name', async () => {
+test('statements that cannot be rolled back are rejected in a transaction, and the error names them', async () => {
   for (const sql of ["CREATE USER 'x' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", "DROP USER 'ann'",
     "CREATE STORAGE x TYPE 'filesystem' NAME 'x' BASE_DIRECTORY '/tmp/x'"]) {
     const error = await root.fail(`BEGIN; ${sql}; COMMIT`);
@@ -262,7 +262,7 @@ test('kill -9 around COMMIT leaves all of a migration or nothing', async () => {
     await open.all(`INSERT INTO ${name} SELECT n, 'v' FROM generate_series(1, 2000) g(n); ` +
       `CREATE INDEX ON ${name} (v); INSERT INTO app.versions VALUES ('${name}')`);
     const committed = open.send('COMMIT').then((a) => a.status === 'success', () => false);
-    await new Promise((done) => setTimeout(done, random.int(12))); // anywhere in the commit
+    await new Promise((done) => setTimeout(done, random.int(12))); // kill the server at a random point in the commit
     await server.kill();
     const sure = await committed;
     await server.start();

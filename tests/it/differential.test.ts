@@ -1,6 +1,6 @@
-// Two executors, one meaning: the same random statements on a server that runs everything natively and on
-// one that runs everything in DuckDB. Results, types and error-or-not have to agree. What the native executor does not
-// take is counted; it must stay the exception. KL_IT_SEED repeats a run.
+// Differential test of the two executors. Runs the same random statements on a server that uses only the native
+// executor and on one that uses only DuckDB. They must agree on results, types and whether a statement fails.
+// Statements that the native executor rejects are counted and must remain rare. Set KL_IT_SEED to repeat a run.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, ranInto, type Client, type Reply } from './lib/http.js';
@@ -250,13 +250,14 @@ function same(a: unknown, b: unknown): boolean {
   }
   return a === b;
 }
-// Whether an error that one side meets may be one that the other rightly never looks for: rows past a LIMIT, arms not
-// taken, operands that a constant NULL makes irrelevant. Values are compared all the same.
+// Returns true if one executor may legitimately skip an expression that fails in the other: in rows after a LIMIT, in
+// branches that are not taken, or in operands that a constant NULL makes irrelevant. Values are still compared.
 function lazy(sql: string): boolean {
   return /NULL::|, NULL|LIMIT|AND|OR |CASE|COALESCE| IN \(|NULLIF/.test(sql);
 }
-// docs/differences.md, "Errors inside comparisons": DuckDB rewrites `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so
-// that the number is never computed; only its range error may be missing, and only there.
+// Returns true if the only difference is an integer range error that DuckDB omits in a comparison. DuckDB rewrites
+// `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so that the number is never computed. See docs/differences.md,
+// "Errors inside comparisons".
 function rewritten(sql: string, native: string | undefined, duckdb: string | undefined): boolean {
   return duckdb === undefined && /(smallint|integer|bigint) out of range/.test(native ?? '') &&
     /(=|<>|[<>]=?|BETWEEN|IN \(|DISTINCT FROM)/.test(sql);
@@ -282,28 +283,29 @@ function difference(sql: string, a: Reply, b: Reply): string | undefined {
   return at < 0 ? undefined : `row ${at}: native ${JSON.stringify(x.rows![at])}; duckdb ${JSON.stringify(y.rows![at])}`;
 }
 
-// What random statements have found, one by one; `wanted` is what PostgreSQL 15 answers, `error` for an error.
+// Regression cases that random statements have found. `wanted` is the result in PostgreSQL 15, or `error` if the
+// statement fails.
 const settled: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT i % s FROM x.e ORDER BY id', [[null], ['1']]], // NULL % 0 is NULL
   ['SELECT d / f FROM x.e ORDER BY id', [[null], [0.5]]],
   ['SELECT m / s FROM x.e WHERE id = 1', [[null]]],
-  ['SELECT round(0.5::DOUBLE), round(1.5::DOUBLE), round(2.5::DOUBLE)', [[0, 2, 2]]], // to even
+  ['SELECT round(0.5::DOUBLE), round(1.5::DOUBLE), round(2.5::DOUBLE)', [[0, 2, 2]]], // ties round to even
   ['SELECT round(h) FROM x.e ORDER BY id', [[0], [2]]],
   ['SELECT AVG(j), AVG(n) FROM x.e', [['1.5000000000000000', '1.5000000000000000']]],
   ['SELECT m / 3 FROM x.e WHERE id = 2', [['0.5000000000000000']]],
   ['SELECT SUM(m) / 3 FROM x.e', [['0.5000000000000000']]],
-  ['SELECT COALESCE(1.5, n) FROM x.e WHERE id = 1', [['1.50']]], // exactly as many digits as its type says
+  ['SELECT COALESCE(1.5, n) FROM x.e WHERE id = 1', [['1.50']]], // the result has exactly the scale of its type
   ['SELECT MAX(COALESCE(1.5, n)) FROM x.e', [['1.50']]],
   ['SELECT n * 1.5, n * n FROM x.e WHERE id = 1', [['1.500', '1.0000']]],
   ['SELECT COALESCE(abs(w), w) * ((w + w) * abs(w)) FROM x.e WHERE id = 1', [['1999999400000059.999998']]],
-  ['SELECT MIN(o) FROM x.e', 'error'],                              // no such function
-  ['SELECT id, CAST(id AS DOUBLE) FROM x.e ORDER BY id', 'error'], // ambiguous
-  ["SELECT DATE '0001-01-01' - 30", 'error'],                       // the types begin with the year 1
+  ['SELECT MIN(o) FROM x.e', 'error'],                              // min(boolean) does not exist
+  ['SELECT id, CAST(id AS DOUBLE) FROM x.e ORDER BY id', 'error'], // ORDER BY is ambiguous
+  ["SELECT DATE '0001-01-01' - 30", 'error'],                       // dates start at year 1
   [
     'SELECT 5e-324::DOUBLE, 1.7976931348623157e308::DOUBLE, 3.4e38::FLOAT > 1', [[5e-324, 1.7976931348623157e308, true]]
   ],
 ];
-test('what was found once', async (t) => {
+test('both executors return the expected results for earlier regressions', async (t) => {
   for (const c of [native, duck]) {
     await c.message(
       "CREATE TABLE x.e (id INT PRIMARY KEY, i BIGINT, s INT, d DOUBLE, f DOUBLE, m DECIMAL(10,2), h DOUBLE, " +
@@ -327,7 +329,7 @@ test('what was found once', async (t) => {
   }
 });
 
-test('native and DuckDB agree', { timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on random statements', { timeout: 300_000 }, async () => {
   const random = seeded('differential');
   const generator = new Generator(random);
   const total = scaled(400);
@@ -371,7 +373,7 @@ test('native and DuckDB agree', { timeout: 300_000 }, async () => {
       differences.sort((a, b) => a.length - b.length).slice(0, 25).join('\n'));
 });
 
-test('they agree on joins and subqueries', { timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on joins and subqueries', { timeout: 300_000 }, async () => {
   const random = seeded('differential joins');
   for (const sql of joinTables(random)) {
     await Promise.all([native.message(sql), duck.message(sql)]);

@@ -1,6 +1,6 @@
-// Many writers over few keys with unique columns, and readers on every path: no row is ever seen in an older version
-// than somebody saw before, no transaction half, no unique value twice; what is there at the end is what the answers
-// said. With one writer thread and with three, with memory for rows and without.
+// Many clients write a few rows with unique columns while readers use every access path. A reader must never see an
+// older version of a row than was seen before, part of a transaction, or a duplicate unique value. The final state must
+// match the acknowledged writes. Runs with one and three writer threads, and with and without row caches.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -9,8 +9,8 @@ import { Server, type Config } from './lib/server.js';
 
 const random = seeded('concurrent DML');
 const keys = 24;
-const padding = 400; // rows that nobody changes: enough that partitions become resident
-let over = false; // a failed test leaves nobody running
+const padding = 400; // number of unchanged rows, enough for the partitions to become resident
+let over = false; // stops all clients after a failure
 const servers: Server[] = [];
 after(async () => {
   over = true;
@@ -33,7 +33,8 @@ for (const [name, config] of setups) {
     servers.push(server);
     const root = server.root();
     await root.message('CREATE NAMESPACE m');
-    // n counts the versions of a row, u is unique, v moves between the tables and within: its sum stays
+    // Column n is the row's version, and u is unique. Amounts of v move between rows and tables, so the sum of v is
+    // constant.
     const pad = Array.from({ length: padding }, (_, i) => `(${10_000 + i}, 0, ${-1 - i}, 0)`).join(', ');
     for (const [table, type] of [['own', 'USER'], ['pool', 'SHARED']]) {
       await root.message(
@@ -45,11 +46,11 @@ for (const [name, config] of setups) {
         `INSERT INTO m.${table} VALUES ` + Array.from({ length: keys }, (_, i) => `(${i}, 1, ${i}, 1000)`).join(', '));
     }
     const total = String(2 * keys * 1000);
-    // the newest version that anybody has seen of a row, or knows to be committed
+    // The newest version of each row that any client has read or committed.
     const seen = new Map<string, number>();
     const newest = (table: string, id: number) => seen.get(`${table}${id}`) ?? 0;
     const note = (table: string, id: number, n: number) => seen.set(`${table}${id}`, Math.max(newest(table, id), n));
-    const added = new Map<string, number>(); // acknowledged changes of n
+    const added = new Map<string, number>(); // number of acknowledged increments of n, by row
     const count = (table: string, id: number) => added.set(`${table}${id}`, (added.get(`${table}${id}`) ?? 0) + 1);
     let next = 1_000_000;
     let refused = 0;
@@ -169,7 +170,7 @@ for (const [name, config] of setups) {
       stop = true;
     }
     await failed;
-    // every acknowledged change is there, once
+    // Every acknowledged change must have been applied exactly once.
     for (const table of ['own', 'pool']) {
       const rows = await root.rows(`SELECT id, n, u FROM m.${table} WHERE id < ${keys}`);
       assert.equal(rows.length, keys);

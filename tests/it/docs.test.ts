@@ -1,6 +1,7 @@
-// Every ```sql block of README.md, docs/ and docs/operating/ runs as written, in order, on a fresh server for each
-// document, and so does every ```json block that is a request. The client of docs/wire.md works. Metrics that they name
-// exist. The blocks of docs/operating/cluster.md need three servers: cluster_docs.test.ts.
+// Checks the examples in README.md, docs/ and docs/operating/. Every ```sql block, and every ```json block that is a
+// request, must run as written, in order, on a new server for each document. The sample client in docs/wire.md must
+// work, and the metrics that the documents mention must exist. The examples in docs/operating/cluster.md need three
+// servers and run in cluster_docs.test.ts.
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +21,7 @@ const fenced =
   (path: string, kinds: string) => [...readFileSync(join(root, path), 'utf8')
     .matchAll(new RegExp(`^\`\`\`(?:${kinds})\\n([\\s\\S]*?)^\`\`\``, 'gm'))]
       .map((m) => m[1]!);
-// Backslash commands belong to the prompt, not to the server.
+// Removes backslash commands, which the CLI handles and the server does not accept.
 const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
 const isRequest = (text: string) => /^\{"(sql|statements|transaction)"/.test(text);
 const blocks = (path: string) => fenced(path, 'sql|json').filter((text) => !text.startsWith('{') || isRequest(text));
@@ -40,7 +41,7 @@ async function request(server: Server, body: object): Promise<{ status: string; 
     .json()) as { status: string };
 }
 
-describe('examples of the documents', { concurrency: false }, () => {
+describe('documentation examples', { concurrency: false }, () => {
   let found = 0;
   for (const path of documents.filter((name) => name !== 'docs/operating/cluster.md')) {
     const texts = blocks(path);
@@ -60,9 +61,9 @@ describe('examples of the documents', { concurrency: false }, () => {
       });
     }
   }
-  test('there are some', () => assert.ok(found >= 6));
+  test('at least six examples are found', () => assert.ok(found >= 6));
 
-  test('the client of docs/wire.md', async () => {
+  test('the sample client logs in, runs statements and resumes a live query', async () => {
     const server = await Server.start();
     let stopped = false;
     class Socket extends WebSocket {
@@ -90,7 +91,7 @@ describe('examples of the documents', { concurrency: false }, () => {
         await eventually(() => assert.deepEqual(seen.map(({ t }) => t).sort(), texts));
       };
       await write("INSERT INTO w.notes VALUES (1, 'a'), (2, 'b'), (10, 'not asked for')", 'a', 'b');
-      sockets.forEach((socket) => socket.terminate()); // it comes back, and goes on
+      sockets.forEach((socket) => socket.terminate()); // the client must reconnect and resume
       await write("UPDATE w.notes SET t = 'c' WHERE id = 1", 'b', 'c');
       await write('DELETE FROM w.notes WHERE id = 2', 'c');
     } finally {
@@ -101,7 +102,7 @@ describe('examples of the documents', { concurrency: false }, () => {
   });
 
   test('metrics', async () => {
-    const nodes = await startCluster({}); // what a single server has, and more
+    const nodes = await startCluster({}); // a cluster exports a superset of a single server's metrics
     try {
       const { url } = await findLeader(nodes);
       // This metric has no sample until the server has counted its files once.

@@ -1,4 +1,4 @@
-// Each instance of DuckDB spills into a folder of its own.
+// Tests that each DuckDB instance spills to its own directory.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Server } from './lib/server.js';
@@ -11,7 +11,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('two that spill at once get their own rows back', async () => {
+test('two queries that spill concurrently each read back their own rows', async () => {
   const n = 600_000;
   const sorted = (letter: string) => server.root().rows(`SELECT count(*), min(left(t, 1)), max(left(t, 1)), sum(i)
     FROM (SELECT i, repeat('${letter}', 100) || i AS t FROM generate_series(1, ${n}) g(i) ORDER BY -i OFFSET 1) x`);

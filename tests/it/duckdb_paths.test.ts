@@ -1,5 +1,6 @@
-// What a statement says of a column reaches the scans that feed DuckDB: through equalities, derived tables, views,
-// WITH, windows and set operations. Tables with an index answer what the same ones without do, and few rows are read.
+// Tests that conditions on a column are pushed down to the scans that feed DuckDB, through equalities, derived tables,
+// views, WITH, window functions and set operations. Indexed tables must return the same results as unindexed ones, and
+// must read few rows.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -47,7 +48,7 @@ const narrowed = [
   "SELECT id FROM a WHERE k = length(CURRENT_USER) + $1 AND now() > '2020-01-01'",
 ];
 
-test('few rows are read', async () => {
+test('pushed-down conditions reduce the number of rows read', async () => {
   for (const sql of narrowed) {
     await answer(sql, [7]);
     const plan = String(await root.rows(`EXPLAIN ANALYZE ${sql}`, [7], 'indexed'));
@@ -55,7 +56,8 @@ test('few rows are read', async () => {
   }
 });
 
-// Relations with the columns k and v, among them all that a condition must not get into.
+// Returns a random relation with the columns k and v. The choices include every construct into which a condition must
+// not be pushed.
 function relation(depth: number): string {
   const from = () => `${relation(depth + 1)} r`;
   const [c, d] = [random.pick(['k', 'v']), random.pick(['k', 'v'])];
@@ -80,8 +82,8 @@ const join = () => random.pick(['JOIN', 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN', 
 const joined = (depth: number) => `${relation(depth)} x ${join()} ${relation(depth)} y ` +
   `ON ${column(['x'])} = ${column(['y'])} ${random.chance(0.3) ? `AND ${comparison()}` : ''}`;
 
-// So many statements also fill an instance's memory, if what they leave in it is not bounded.
-test('no row is left out that counts', async () => {
+// This many statements would also exhaust a DuckDB instance's memory if the state that they leave in it were unbounded.
+test('pushdown does not change the results of random joins', async () => {
   for (let i = 0; i < scaled(60); i++) {
     await answer(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
       FROM ${joined(0)} ${join()} ${relation(1)} z ON ${column()} = ${column(['z'])}

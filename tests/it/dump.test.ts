@@ -1,4 +1,4 @@
-// kalam dump: SQL that makes everything again on another server.
+// Tests `kalam dump`, which writes SQL that recreates the database on another server.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -13,7 +13,7 @@ function kalam(server: Server, ...args: string[]): string {
   return r.stdout;
 }
 
-test('a dump runs on an empty server, and that one has the same dump', async () => {
+test('a dump loads into an empty server, which then produces the same dump', async () => {
   const [one, two] = [await Server.start(), await Server.start()];
   const root = one.root();
   await root.all(`CREATE NAMESPACE d; CREATE NAMESPACE odd;

@@ -1,4 +1,4 @@
-// kalam dump --postgres, loaded into PostgreSQL by psql; and what pg_dump is told.
+// Tests loading the output of `kalam dump --postgres` into PostgreSQL with psql, and the error that pg_dump receives.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -42,7 +42,7 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE VIEW app.ours_alone AS SELECT ULID() AS id;
   CREATE STREAM TABLE app.typing (who TEXT) WITH (TTL_SECONDS = 5); CREATE TOPIC app.changes`;
 
-test('PostgreSQL loads the dump, and has the same rows, keys and rules', { skip }, async () => {
+test('PostgreSQL loads the dump and has the same rows, constraints and policies', { skip }, async () => {
   const root = server.root();
   await root.all(schema);
   for (const user of [root, await server.createUser('ann'), await server.createUser('bob')]) {
@@ -81,7 +81,7 @@ test('PostgreSQL loads the dump, and has the same rows, keys and rules', { skip 
   await postgres.stop();
 });
 
-test('pg_dump is pointed to it', { skip }, () => {
+test('pg_dump gets an error that recommends kalam dump --postgres', { skip }, () => {
   const r = run(join(bin, 'pg_dump'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w', 'kalam');
   assert.match(r.stderr, /kalam dump --postgres/);
 });

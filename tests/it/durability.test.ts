@@ -1,6 +1,6 @@
-// kill -9 at random moments under concurrent writers: what was acknowledged is there afterwards, once; a statement is
-// there whole or not at all; the sequence never goes back; a subscriber that resumes ends with exactly the table's
-// content.
+// Kills the server with SIGKILL at random times while clients write concurrently. After each restart, every
+// acknowledged write is present exactly once, every statement is atomic, `_seq` has not decreased, and a subscriber
+// that resumes ends up with exactly the table's contents.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -34,11 +34,11 @@ after(async () => {
   await server.stop();
 });
 
-// What one writer knows of its rows: certain, or one of two states when the answer never came.
+// The state of a row as its writer knows it. There are two possible states if a write got no response.
 interface Known {
   id: number;
   stmt: number;
-  states: (number | undefined)[]; // possible values of v; undefined: no such row
+  states: (number | undefined)[]; // possible values of v; undefined means that the row does not exist
 }
 class Writer {
   readonly rows = new Map<number, Known>();
@@ -56,7 +56,8 @@ class Writer {
   private newId(): number {
     return this.index * 1_000_000 + this.nextId++;
   }
-  // true: acknowledged; false: refused by the server; undefined: unknown
+  // Runs a statement. Returns true if it was acknowledged, or undefined if its outcome is unknown. Fails the test if
+  // the server rejects it.
   private async send(sql: string): Promise<boolean | undefined> {
     try {
       const reply = await this.client.sql(sql);
@@ -114,7 +115,7 @@ class Writer {
     this.nokey.set(stmt, { n, acked: ack === true });
     return ack === true;
   }
-  // Until the server is gone.
+  // Runs random writes until one is not acknowledged, which means that the server was killed.
   async run(): Promise<void> {
     for (;;) {
       const dice = random.next();
@@ -128,7 +129,8 @@ class Writer {
     }
   }
 
-  // Compares with what the server has and takes that for certain from now on.
+  // Compares the expected rows with those found on the server and returns the mismatches. The rows found become the
+  // expected state for the next round.
   check(round: number, found: Map<number, { stmt: number; v: number }>): string[] {
     const faults: string[] = [];
     for (const known of this.rows.values()) {
@@ -139,7 +141,7 @@ class Writer {
       }
       known.states = [v];
     }
-    // an unacknowledged INSERT: all of its rows or none
+    // An unacknowledged INSERT must have written all of its rows or none.
     for (const [stmt, s] of this.statements) {
       if (!s.acked) {
         const there = s.ids.filter((id) => found.has(id)).length;
@@ -156,7 +158,7 @@ class Writer {
   }
 }
 
-test(`${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }, async () => {
+test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }, async () => {
   const all =
     Array.from({ length: writers }, (_, i) => new Writer(i, users[i % users.length], i % 3 === 2 ? 'd.pool' : 'd.own'));
   const copies = [
@@ -206,7 +208,7 @@ test(`${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }
           }
         }
       }
-      // a new write goes above everything that was ever seen
+      // A new write must get a higher _seq than any seen so far.
       const seqs = [...own, ...shared].map((r) => BigInt(r[3] as string));
       top = seqs.reduce((a, b) => (a > b ? a : b), top);
     }

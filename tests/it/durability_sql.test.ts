@@ -1,7 +1,7 @@
-// kill -9 under transactions over USER and SHARED tables, upserts, UPDATE .. FROM, INSERT .. SELECT, TRUNCATE, unique
-// columns and indexes that are being built: each writer owns some rows and knows what they must be; of the statement
-// that was not acknowledged, all or nothing. Every index is finished or gone after the restart, and says what a scan
-// says.
+// Kills the server with SIGKILL during transactions on USER and SHARED tables, upserts, UPDATE ... FROM, INSERT ...
+// SELECT, TRUNCATE, writes to unique columns, and index builds. Each writer owns a range of rows and tracks their
+// expected values. An unacknowledged statement must be applied completely or not at all. After the restart, every index
+// must be completed or removed, and must return the same rows as a scan.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -11,10 +11,10 @@ import { Server } from './lib/server.js';
 const random = seeded('durability of SQL');
 const rounds = scaled(5);
 const nWriters = 8;
-const ids = 12; // of each writer, in each table
+const ids = 12; // number of row ids that each writer uses in each table
 let server: Server;
 let root: Client;
-let over = false; // a failed test leaves no writers behind
+let over = false; // stops all writers after a failure
 
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 3 } });
@@ -47,7 +47,7 @@ const text = (s: State) =>
 
 class Writer {
   state: State = { own: new Map(), pool: new Map() };
-  unknown: State | undefined; // what is so if the last statement happened after all
+  unknown: State | undefined; // expected state if the last, unacknowledged request was committed
   last = '';
   acked = 0;
   private counter = 0;
@@ -61,7 +61,7 @@ class Writer {
   private id(): number {
     return this.low + this.r.int(ids);
   }
-  // One statement: its text, and what it does to `s`.
+  // Returns the text of a random statement and applies its effect to the expected state `s`.
   private statement(s: State): string {
     const name = this.r.pick(['own', 'pool'] as const);
     const t = s[name];
@@ -105,8 +105,8 @@ class Writer {
     [...t.values()].forEach((row) => (row.n += 1));
     return `UPDATE z.${name} SET n = n + 1, k = 'k' || n WHERE ${mine}`;
   }
-  // A statement may fail, as a whole, where a copied row has a unique value that is there already, or where indexes
-  // come and go all the time.
+  // Runs one random statement or transaction. Returns false if its outcome is unknown. The request may fail as a whole
+  // if a copied row duplicates a unique value, or because indexes are constantly created and dropped.
   async step(): Promise<boolean> {
     const next = copy(this.state);
     let sql = '';
@@ -143,7 +143,7 @@ class Writer {
   }
   async run(): Promise<void> {
     while (!over && (await this.step())) {
-      // until the server is gone
+      // Repeat until the server is killed.
     }
   }
   check(found: State, round: number): void {
@@ -160,7 +160,7 @@ async function readTable(who: Client, table: string): Promise<{ id: number; u: n
     .map((r) => ({ id: Number(r[0]), u: Number(r[1]), n: Number(r[2]) }));
 }
 
-// What an index delivers, against a condition that no index can serve.
+// Asserts that a query that uses the index returns the same rows as an equivalent query that cannot use any index.
 async function sameThroughIndex(who: Client, table: string, column: string, index: string): Promise<void> {
   const low = column === 'k' ? "''" : '-5';
   const through = `SELECT id, ${column} FROM z.${table} WHERE ${column} > ${low} ORDER BY ${column} LIMIT 1000000`;
@@ -172,7 +172,7 @@ async function sameThroughIndex(who: Client, table: string, column: string, inde
 }
 
 test(
-  `${rounds} rounds of kill -9 under every kind of write, while indexes are built`, { timeout: 600_000 }, async () => {
+  `writes of every kind and index builds survive ${rounds} rounds of kill -9`, { timeout: 600_000 }, async () => {
     const users = await Promise.all(Array.from({ length: nWriters }, (_, w) => server.createUser(`z${w}`, 'service')));
     const writers = users.map((u, w) => new Writer(w, u, random));
     let made = 0;
@@ -224,7 +224,7 @@ test(
       for (const [table, column, index] of indexes.filter((x) => x[2].startsWith('x_'))) {
         const newest = indexes.filter((x) => x[0] === table && x[1] === column && x[2].startsWith('x_'));
         if (newest.length > 1 || seen.has(table + column)) {
-          continue; // which of several is read is the planner's choice: drop them down to one below
+          continue; // the planner may choose any of these indexes; all are dropped below
         }
         seen.add(table + column);
         for (const who of table === 'own' ? users : [root]) { await sameThroughIndex(who, table, column, index); }
@@ -249,5 +249,5 @@ test(
     console.log(
       `${acked} requests acknowledged, ${made} indexes made and ${resumed} built on after a kill in ${rounds}` +
       ' rounds');
-    assert.ok(acked > rounds * 3, `only ${acked}`); // under a sanitizer, on a busy machine, it is not many
+    assert.ok(acked > rounds * 3, `only ${acked}`); // a low bound, for sanitizer builds on a busy machine
   });

@@ -1,4 +1,4 @@
-// /v1/streams/: what is KalamDB's own. See durable_protocol.test.ts for the protocol itself.
+// Tests the KalamDB-specific behavior of /v1/streams/. durable_protocol.test.ts tests the protocol itself.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -36,7 +36,7 @@ async function agent(owner: Client, name: string, options = "SCOPE = 'read, writ
   return new Streams(owner, (await owner.objects(`CREATE TOKEN '${name}' WITH (${options})`))[0].secret as string);
 }
 
-describe('streams of people and agents', () => {
+describe('streams of users and agents', () => {
   const READERS = 8;
   let server: Server;
   let ann: Streams, bob: Streams;
@@ -69,7 +69,7 @@ describe('streams of people and agents', () => {
     await new Streams(server, 'nobody').expect(401, 'GET', 'diary');
   });
 
-  test("a login's cookie reads, and never writes", async () => {
+  test('a login cookie authorizes reads but not writes', async () => {
     await ann.create('cookie', 'crumbs');
     const ask = (method: string) =>
       fetch(`${server.url}/v1/streams/cookie`, { method, headers: { cookie: `kalamdb_auth=${ann.token}` } });
@@ -79,7 +79,7 @@ describe('streams of people and agents', () => {
     }
   });
 
-  test('no content runs as a page or lies in a shared cache, and other origins see the headers', async () => {
+  test('responses are sandboxed, bypass shared caches, and expose their headers to other origins', async () => {
     await ann.create('page', '<script>alert(1)</script>', { 'content-type': 'text/html' });
     const { headers } = await ann.expect(200, 'GET', 'page', undefined, { origin: 'https://app.example' });
     assert.match(headers.get('content-security-policy')!, /^sandbox;/);
@@ -90,7 +90,7 @@ describe('streams of people and agents', () => {
     assert.match(preflight.headers.get('access-control-allow-headers')!, /Producer-Epoch/);
   });
 
-  test('paths and offsets that are none', async () => {
+  test('invalid paths and offsets are rejected', async () => {
     for (const path of ['a%00b', 'a%0Ab', '%ff', '%2', 'x'.repeat(513)]) {
       assert.match((await ann.expect(400, 'PUT', path)).text, /1 to 512 bytes of UTF-8/);
     }
@@ -104,7 +104,7 @@ describe('streams of people and agents', () => {
     }
   });
 
-  test('events carry whole characters, and long streams come in pages', async () => {
+  test('events contain whole characters, and long streams are paginated', async () => {
     const globe = Buffer.from('a 🌍');
     await ann.create('bytes', globe.subarray(0, 4));
     const reader = await ann.follow('bytes');
@@ -124,7 +124,7 @@ describe('streams of people and agents', () => {
     assert.ok(late.text === pieces.join('') && (await ann.read('long')) === late.text);
   });
 
-  test('a fork takes whole messages of an append, and not very many', async () => {
+  test('a fork can start at a message within an append, up to a size limit', async () => {
     await ann.create('numbers', JSON.stringify(Array(60_000).fill(12345)), JSON_TYPE);
     const fork = (messages: number) => ({ ...JSON_TYPE, 'stream-forked-from': 'numbers', 'stream-fork-offset': '-1',
       'stream-fork-sub-offset': String(messages) });
@@ -133,7 +133,7 @@ describe('streams of people and agents', () => {
     assert.match((await ann.expect(400, 'PUT', 'too-many', undefined, fork(43_691))).text, /first 262144 bytes/);
   });
 
-  test('readers of a deleted stream end, and see nothing of the next one at its path', async () => {
+  test('deleting a stream disconnects its readers, which see nothing of a new stream at the same path', async () => {
     await ann.create('twice', 'old');
     const reader = await ann.follow('twice');
     await ann.expect(204, 'DELETE', 'twice');
@@ -143,7 +143,7 @@ describe('streams of people and agents', () => {
     assert.deepEqual([reader.text, reader.closed], ['old', false]);
   });
 
-  test('closing writes the row once, and live queries hear of it', async () => {
+  test('closing a stream writes its row once and notifies live queries', async () => {
     const live = await Socket.open(annSql);
     live.subscribe('m', "SELECT id, body FROM chat.messages WHERE id = 'm/1'");
     await live.find((m) => m.type === 'subscription_ack');
@@ -162,7 +162,7 @@ describe('streams of people and agents', () => {
     await live.close();
   });
 
-  test('a row that is there keeps its other columns; JSON and bytes go into theirs', async () => {
+  test('an existing row keeps its other columns, and JSON and BYTES columns can be targets', async () => {
     await annSql.ok("INSERT INTO chat.replies VALUES (7, 'assistant', ''), (8, 'assistant', 'same')");
     await ann.create('into/chat.replies/body/7', 'Yes.', CLOSE);
     await ann.create('into/chat.replies/body/8', 'same', CLOSE);
@@ -175,7 +175,7 @@ describe('streams of people and agents', () => {
       WHERE id = 'j'`), [['3', '00ff']]);
   });
 
-  test('a row that is archived is updated too', async () => {
+  test('closing a stream updates an archived row', async () => {
     await annSql.ok("INSERT INTO chat.replies VALUES (9, 'assistant', 'old')");
     await server.root().ok('STORAGE FLUSH TABLE chat.replies');
     await eventually(async () => assert.notEqual(await server.root().value(
@@ -184,7 +184,7 @@ describe('streams of people and agents', () => {
     assert.equal(await annSql.value('SELECT body FROM chat.replies WHERE id = 9'), 'new');
   });
 
-  test('a wrong target is refused at creation', async () => {
+  test('an invalid target is rejected when the stream is created', async () => {
     for (const [path, status, message] of [
       ['chat.messages/body', 400, /into\/<namespace>.<table>\/<column>\/<primary key>/],
       ['chat.nothing/body/1', 400, /no table chat.nothing/],
@@ -216,7 +216,7 @@ describe('streams of people and agents', () => {
     assert.deepEqual(await server.root().rows('SELECT owner, body FROM chat.wall'), [['bob', 'by bob']]);
   });
 
-  test('with appends and closes racing, the row is what the stream is', async () => {
+  test('the row equals the content of the stream when appends and closes race', async () => {
     for (let round = 0; round < scaled(4); round++) {
       const path = `into/chat.messages/body/race${round}`;
       await ann.create(path);
@@ -231,7 +231,7 @@ describe('streams of people and agents', () => {
     }
   });
 
-  test("an agent writes within its scopes and budget, and deletes nothing of a person's", async () => {
+  test("an agent writes within its scopes and budget, and cannot delete a stream that its user wrote to", async () => {
     const [reader, writer] = [await agent(annSql, 'reader', "SCOPE = 'read'"), await agent(annSql, 'writer')];
     await ann.create('notes', 'mine');
     assert.equal(await reader.read('notes'), 'mine');
@@ -240,7 +240,7 @@ describe('streams of people and agents', () => {
     assert.match((await writer.expect(403, 'PUT', 'into/chat.wall/body/leak')).text, /write:shared/);
     await ann.create('into/chat.wall/body/leak');
     await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret', CLOSE);
-    await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret'); // which Ann's close would publish
+    await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret'); // Ann's close would publish this append
     await (await agent(annSql, 'speaker', "SCOPE = 'read, write:shared'")).append('into/chat.wall/body/leak', 'hello');
 
     await writer.append('notes', '!');
@@ -261,7 +261,7 @@ describe('streams of people and agents', () => {
     assert.deepEqual(await body('first'), []);
   });
 
-  test('events end with the token', async () => {
+  test('an event stream ends when its token or user is dropped', async () => {
     const [eve] = await person(server, 'eve');
     const helper = await agent(annSql, 'helper');
     await ann.create('watched', 'a');
@@ -274,7 +274,7 @@ describe('streams of people and agents', () => {
     assert.deepEqual(readers.map((reader) => reader.text), ['a', 'a']);
   });
 
-  test('an export has the streams, and an erasure leaves none', async () => {
+  test('an export contains the streams of a user, and an erasure deletes them', async () => {
     const [kim, kimSql] = await person(server, 'kim');
     await kim.create('a/text', 'some words');
     await kim.create('b', '[1]', JSON_TYPE);
@@ -298,7 +298,7 @@ describe('streams of people and agents', () => {
     assert.deepEqual(await nextSql.rows('SELECT path FROM system.streams'), []);
   });
 
-  test('clients that hang up at any moment leave nothing half done, and no reader counted', async () => {
+  test('clients that disconnect at any time leave no partial write and no leaked reader slot', async () => {
     const [zoe, sql] = await person(server, 'zoe');
     const random = seeded('hanging up');
     await zoe.create('long', 'line\n'.repeat(100_000));
@@ -306,7 +306,7 @@ describe('streams of people and agents', () => {
       const socket = connect(server.port, '127.0.0.1').on('error', () => undefined).on('close', closed).resume();
       const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
       socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`,
-        () => setTimeout(hangUp, random.int(8))); // the moment is the test
+        () => setTimeout(hangUp, random.int(8))); // the random timing is what is being tested
     });
     for (let i = 0; i < scaled(30); i++) {
       const closing = 'content-type: text/plain\r\nstream-closed: true\r\ntransfer-encoding: chunked\r\n\r\n';
@@ -323,7 +323,7 @@ describe('streams of people and agents', () => {
     await Promise.all(readers.map((reader) => reader.leave()));
   });
 
-  test('a server that stops ends its readers, and does not wait for them', async () => {
+  test('a server that shuts down disconnects its readers without waiting for them', async () => {
     await ann.create('open', 'a');
     const reader = await ann.follow('open');
     await server.restart();
@@ -335,7 +335,7 @@ describe('streams of people and agents', () => {
   });
 });
 
-test('limits bind one user, and a reader that takes nothing is cut off', async () => {
+test('limits apply per user, and a stalled reader is disconnected', async () => {
   const server = await start({ config: {
     'durable_streams.max_user_streams': 3, 'durable_streams.max_user_readers': 4,
     'durable_streams.max_stream_bytes': 24_000_000, 'durable_streams.max_user_bytes': 25_000_000,
@@ -368,7 +368,7 @@ test('limits bind one user, and a reader that takes nothing is cut off', async (
   await reader.ended;
   assert.equal(reader.text, 'fine');
 
-  waiting.push(await eventually(() => mallory.follow('two'), 30_000)); // in the place of the stalled one
+  waiting.push(await eventually(() => mallory.follow('two'), 30_000)); // gets the slot of the stalled reader
   await Promise.all(waiting.map((one) => one.leave()));
   await eventually(() => mallory.follow('two'));
   await mallory.expect(204, 'DELETE', 'large');
@@ -378,7 +378,7 @@ test('limits bind one user, and a reader that takes nothing is cut off', async (
   assert.match(check(server.dataDir), /all is well/);
 });
 
-test('streams end a week after their last use, an hour after their row, and the sweep frees their room', async () => {
+test('streams expire a week after their last use or an hour after their row is written', async () => {
   const clock = movedClock();
   const server = await start({ env: clock.env, config: { 'durable_streams.max_user_streams': 6 } });
   let [ann] = await person(server, 'ann');
@@ -389,7 +389,8 @@ test('streams end a week after their last use, an hour after their row, and the 
   await ann.create('into/chat.messages/body/1', 'done', CLOSE);
   await ann.create('read');
   await ann.create('idle');
-  await Promise.all(Array.from({ length: 300 }, () => ann.append('idle', 'x'))); // so many go as a range
+  // Enough appends that the sweep uses a range deletion.
+  await Promise.all(Array.from({ length: 300 }, () => ann.append('idle', 'x')));
   await ann.create('source', 'inherited');
   await ann.create('fork', undefined, { 'stream-forked-from': 'source' });
   await ann.create('kept', undefined, { 'stream-forked-from': 'read', 'stream-ttl': String(30 * 86_400) });
@@ -404,7 +405,7 @@ test('streams end a week after their last use, an hour after their row, and the 
   await reader.ended; // its token has expired
   await ann.expect(404, 'HEAD', 'into/chat.messages/body/1');
   await ann.read('read');
-  await ann.append('kept', 'x'); // the read's commit is before it
+  await ann.append('kept', 'x'); // waits for the read's commit, which precedes this one
   await move(200);
   await ann.expect(200, 'HEAD', 'read');
   await ann.expect(404, 'HEAD', 'idle');
@@ -418,7 +419,7 @@ test('streams end a week after their last use, an hour after their row, and the 
   assert.match(check(server.dataDir), /all is well/);
 });
 
-test('kill -9: acknowledged appends stay, none doubles, and a stream is closed just when it is a row', async () => {
+test('after kill -9, acknowledged appends exist once, and a stream is closed exactly if its row exists', async () => {
   const server = await start();
   const [ann, sql] = await person(server, 'ann');
   const WORDS = 6;

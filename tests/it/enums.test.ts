@@ -1,4 +1,5 @@
-// Enum types where one request cannot show them. The statements themselves are in tests/sql/enums.slt.
+// Tests enum types with backups, the PostgreSQL protocol, generated types and clusters. The SQL statements themselves
+// are tested in tests/sql/enums.slt.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -26,7 +27,7 @@ async function assertHolds(client: Client, ns: string): Promise<void> {
   assert.equal((await client.sql(`INSERT INTO ${ns}.t VALUES (3, 'huge')`)).error?.sqlstate, '22P02');
 }
 
-test('a backup brings a type back with its namespace', async () => {
+test('restoring a backup restores an enum type with its namespace', async () => {
   const root = server.root();
   const job = async (sql: string) => (await ended(root, jobOf(await root.message(sql))!)).status;
   await root.all(schema('bk'));
@@ -37,7 +38,7 @@ test('a backup brings a type back with its namespace', async () => {
   await root.all("ALTER TYPE bk.size ADD VALUE 'huge'; INSERT INTO bk.t VALUES (3, 'huge')");
 });
 
-test("Prisma's casts on PostgreSQL's door", async () => {
+test("Prisma's enum casts work over the PostgreSQL protocol", async () => {
   const wire = await Wire.connect(server, { user: 'token', password: server.rootToken() });
   await wire.rows(`CREATE TYPE "Role" AS ENUM ('USER', 'ADMIN');
     CREATE TABLE "User" (id INT PRIMARY KEY, role "Role" NOT NULL DEFAULT 'USER'::"Role")`);
@@ -49,7 +50,7 @@ test("Prisma's casts on PostgreSQL's door", async () => {
   wire.close();
 });
 
-test('generated TypeScript has the labels', async () => {
+test('generated TypeScript types contain the enum labels', async () => {
   await server.root().all(schema('gen'));
   const file = join(server.dir, 'types.ts');
   const args = ['-p', String(server.port), 'types', '--token', server.rootToken(), '-o', file];
@@ -57,7 +58,7 @@ test('generated TypeScript has the labels', async () => {
   assert.match(readFileSync(file, 'utf8'), /['"]small['"] \| ['"]large['"]/);
 });
 
-test('every server of a cluster has the type', async () => {
+test('an enum type is replicated to every node of a cluster', async () => {
   const nodes = await startCluster();
   await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS up'), 30_000);
   await nodes[1].root().all(schema('all3'));

@@ -1,5 +1,5 @@
-// DROP USER, the grace period, RESTORE USER, and erasure: afterwards no file of the data directory holds a byte of what
-// the user stored.
+// Tests DROP USER, the grace period, RESTORE USER and erasure. After an erasure, no file in the data directory contains
+// any data that the user stored.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, writeFileSync } from 'node:fs';
@@ -15,13 +15,14 @@ import { TroubledStore } from './lib/trouble.js';
 
 const password = 'Long-Enough-7!';
 
-// Bytes that nothing compresses, so that they are found wherever they are, and a word for places that keep texts as
-// they are.
+// A marker to search for in files: random bytes, which are still found in compressed data because they are
+// incompressible, and a random word for places that store text verbatim.
 interface Canary { bytes: Buffer; word: string }
 const canary = (): Canary => ({ bytes: randomBytes(96), word: `canary${randomBytes(12).toString('hex')}` });
 const literal = (c: Canary) => `X'${c.bytes.toString('hex')}'`;
 
-// The middle of the bytes: a format may cut them at an end.
+// Returns the files under `dir` that contain the canary. Searches only for the middle of its bytes, because a file
+// format may cut off either end.
 const holding = (dir: string, c: Canary) =>
   filesWith(dir, (content) => content.includes(c.bytes.subarray(16, 48)) || content.includes(c.word));
 
@@ -33,7 +34,8 @@ async function setUp(root: Client): Promise<void> {
     CREATE INDEX words_text ON e.words USING text (word);
     CREATE TABLE e.wall (id TEXT PRIMARY KEY, word TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')`);
 }
-// Rows that were flushed, updated, deleted, and are new; the canaries of each.
+// Writes rows that are archived, updated, deleted and hot, and a deleted row with a canary as its key. Returns the
+// canary of each.
 async function fill(root: Client, who: Client): Promise<Canary[]> {
   const [cold, changed, deleted, hot, key] = Array.from({ length: 5 }, canary);
   const insert = (c: Canary, id: string) =>
@@ -49,7 +51,7 @@ async function fill(root: Client, who: Client): Promise<Canary[]> {
   await who.ok(`DELETE FROM e.notes WHERE id = '${key.word}'`);
   return [cold, changed, deleted, hot, key];
 }
-// So many rows that the search puts their word into the text index.
+// Inserts and searches enough rows that their word is written to the text index. Returns the canary.
 async function fillWords(who: Client): Promise<Canary> {
   const indexed = canary();
   await who.ok(`INSERT INTO e.words SELECT i, '${indexed.word}' FROM generate_series(1, 1000) s(i)`);
@@ -91,7 +93,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await server.stop();
   });
 
-  test('is locked out at once and can be brought back with everything', async () => {
+  test('is locked out immediately and can be restored with all data', async () => {
     assert.equal(await root.message("DROP USER 'ann'"), "User 'ann' dropped (soft delete)");
     assert.equal((await ann.sql('SELECT 1')).http, 401);
     assert.equal(await login(server, 'ann'), 401);
@@ -99,7 +101,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await root.fail("CREATE USER 'ann' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", undefined, /already exists/);
     assert.deepEqual(await receipts(root, 'ann'), []);
     assert.equal(await root.message("RESTORE USER 'ann'"), "User 'ann' restored");
-    assert.equal((await ann.sql('SELECT 1')).http, 401); // old tokens stay dead
+    assert.equal((await ann.sql('SELECT 1')).http, 401); // old tokens remain invalid
     ann = await server.login('ann');
     assert.deepEqual(await ann.rows('SELECT id FROM e.notes ORDER BY id'), [['changed'], ['cold'], ['hot']]);
     await root.fail("RESTORE USER 'ann'", undefined, /not dropped/);
@@ -107,7 +109,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await ann.fail("RESTORE USER 'bob'", 'PERMISSION_DENIED');
   });
 
-  test('is erased with every byte', async () => {
+  test('is erased from every file of the data directory', async () => {
     await root.ok("ALTER USER 'ann' SET EMAIL 'canary-mail@example.org'");
     await ann.message('EXPORT USER DATA');
     await eventually(async () => assert.equal((await ann.objects('SHOW EXPORT'))[0].status, 'completed'));
@@ -126,19 +128,19 @@ describe('a dropped user', { concurrency: false }, () => {
       (readdirSync(server.dataDir, { recursive: true }) as string[]).filter((f) => f.split('/').includes('ann')), []);
     const [receipt] = await receipts(root, 'ann');
     assert.equal(receipt.job_id, id);
-    assert.equal(receipt.files, '3'); // two segments, an export
+    assert.equal(receipt.files, '3'); // two segments and one export
     assert.ok(Number(receipt.rows) >= 5 && Number(receipt.bytes) > 500, JSON.stringify(receipt));
     assert.match(String(receipt.sha256), /^[0-9a-f]{64}$/);
     assert.deepEqual(await root.rows("SELECT user_id FROM system.users WHERE user_id = 'ann'"), []);
   });
 
-  test('leaves others alone', async () => {
+  test('is erased without affecting other users', async () => {
     assert.deepEqual(await bob.rows('SELECT id FROM e.notes ORDER BY id'), [['changed'], ['cold'], ['hot']]);
     assert.deepEqual(await bob.rows(`SELECT id FROM e.notes WHERE word = '${bobs[0].word}'`), [['cold']]);
     assert.notDeepEqual(holding(server.dataDir, bobs[0]), []);
   });
 
-  test('and a new one of the same name begins with nothing', async () => {
+  test('passes no data to a new user of the same name', async () => {
     const old = ann;
     ann = await server.createUser('ann');
     assert.equal((await old.sql('SELECT 1')).http, 401);
@@ -153,11 +155,11 @@ describe('a dropped user', { concurrency: false }, () => {
     assert.equal((await receipts(root, 'ann')).length, 2);
   });
 
-  test('what it wrote in SHARED tables stays', async () => {
+  test('leaves its rows in SHARED tables after the erasure', async () => {
     const sam = await server.createUser('sam', 'service');
     await sam.ok("INSERT INTO e.wall VALUES ('1', 'of everybody')");
     await root.ok("DROP USER 'sam'");
-    await root.ok("DROP USER 'sam' IMMEDIATELY"); // ends the grace period
+    await root.ok("DROP USER 'sam' IMMEDIATELY"); // skips the rest of the grace period
     await erased(root, 'sam');
     assert.deepEqual(await root.rows('SELECT word FROM e.wall'), [['of everybody']]);
     await root.fail("DROP USER 'sam' IMMEDIATELY", undefined, /not found/);
@@ -169,8 +171,8 @@ describe('a dropped user', { concurrency: false }, () => {
   });
 });
 
-describe('in another storage', { concurrency: false }, () => {
-  test('files, their copies, and files that nobody names', async () => {
+describe('erasure in a non-default storage', { concurrency: false }, () => {
+  test('deletes segments, their cached copies and orphaned files', async () => {
     const server = await Server.start({ config: { 'storage.cold_cache_bytes': 0 } });
     try {
       const root = server.root();
@@ -201,7 +203,7 @@ describe('in another storage', { concurrency: false }, () => {
   });
 });
 
-describe('with a storage that cannot be reached', { concurrency: false }, () => {
+describe('erasure with an unreachable storage', { concurrency: false }, () => {
   let server: Server;
   let root: Client;
   let store: Awaited<ReturnType<typeof startGcs>>;
@@ -235,14 +237,15 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
       "CREATE TABLE e.away (id TEXT PRIMARY KEY, word TEXT, raw BYTES) WITH (TYPE = 'USER', STORAGE_ID = 'far')");
   }
 
-  // Everything of the user that is not in the storage is gone, and the receipt names the storage.
+  // Creates a user and erases it while the storage is unreachable. Asserts that all local data is deleted and that the
+  // receipt lists the storage as outstanding.
   async function loses(user: string): Promise<void> {
     const who = await server.createUser(user);
     const canaries = await fill(root, who);
     const away = canary();
     await who.ok(`INSERT INTO e.away VALUES ('1', '${away.word}', ${literal(away)})`);
     await flush(root, 'e.away');
-    assert.equal(await who.value('SELECT word FROM e.away'), away.word); // makes a copy
+    assert.equal(await who.value('SELECT word FROM e.away'), away.word); // caches a local copy of the segment
     await proxy.make({ kind: 'refuse' });
     await root.ok(`DROP USER '${user}' IMMEDIATELY`);
     await eventually(async () => assert.equal((await receipts(root, user))[0].outstanding, 'far'), 60_000);
@@ -261,7 +264,7 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
     await root.fail(`CREATE USER '${user}' WITH PASSWORD '${password}' ROLE 'user'`, undefined, /already exists/);
   }
 
-  test('all else goes at once, and the rest when it works again', async () => {
+  test('deletes local data immediately, and remote data when the storage recovers', async () => {
     await loses('ann');
     await server.restart();
     assert.equal((await receipts(root, 'ann'))[0].outstanding, 'far');
@@ -271,7 +274,7 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
     assert.equal(store.gcs.objects.size, 0);
   });
 
-  test('the receipt says what stays in one that is given up', async () => {
+  test('lists a force-dropped storage as outstanding in the receipt', async () => {
     await loses('bob');
     await root.ok('DROP TABLE e.away');
     const refused = await root.sql('DROP STORAGE far');
@@ -283,13 +286,13 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
     assert.equal((await receipts(root, 'bob'))[0].outstanding, 'far');
   });
 
-  test('or is given up while it is being emptied', async () => {
+  test('finishes if the storage is force-dropped while its files are being deleted', async () => {
     store.gcs.objects.clear();
     await proxy.calm();
     await makeStorage();
     await loses('cid');
     const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
-    for (let i = 0; i < 100; i++) { // enough that concurrent deletions cannot finish first
+    for (let i = 0; i < 100; i++) { // enough objects that the concurrent deletions cannot finish first
       store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
     }
     await root.ok('DROP TABLE e.away');
@@ -303,7 +306,7 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
   });
 });
 
-describe('a server that is killed while it erases', { concurrency: false }, () => {
+describe('a server that is killed during an erasure', { concurrency: false }, () => {
   let server: Server;
   before(async () => {
     server = await Server.start({ config: { 'user_management.deletion_grace_period_days': 0 } });
@@ -311,7 +314,7 @@ describe('a server that is killed while it erases', { concurrency: false }, () =
   after(async () => {
     await server.stop();
   });
-  test('goes on until nothing is left', async () => {
+  test('resumes the erasure after a restart and deletes everything', async () => {
     const root = server.root();
     await setUp(root);
     for (let round = 0; round < 8; round += long ? 1 : 3) {

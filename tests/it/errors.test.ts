@@ -1,5 +1,6 @@
-// The catalogue of errors: every code of api/errors.def with what brings it about over HTTP, its status, message and
-// position, or with the reason why a client cannot bring it about. A code that is added there must be added here.
+// The error catalog. For every code in api/errors.def, it either triggers the error over HTTP and checks its status,
+// message and position, or states why this test cannot trigger it. A code that is added to errors.def must be added
+// here.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
@@ -25,7 +26,8 @@ for (const m of readFileSync(join(root, 'api/errors.def'), 'utf8')
   codes.set(m[1], { wire: m[2], http: Number(m[3]), retryable: m[4] === '1', sqlstate: m[5] });
 }
 
-// What the answer must say. `at` is the text of the statement that `position` points to; without it there is none.
+// A failing statement and its expected error. `at` is the part of the statement, or the offset, that the error's
+// `position` must point to. If `at` is absent, the error must have no position.
 interface Failing {
   sql: string;
   message: RegExp;
@@ -303,7 +305,7 @@ const catalogue: Record<string, Provoked> = {
   async SETUP_REQUIRED({ server }) {
     check('SETUP_REQUIRED', await sqlWith(server, basic('root', '')), { ...request1, message: /setup/i });
   },
-  // Only a login can be from elsewhere; the routes of authentication have an envelope of their own.
+  // Only a login can be rejected as remote. The authentication endpoints have their own error format.
   async REMOTE_ACCESS_DENIED({ server }) {
     const reply = await fetch(`${server.url}/v1/api/auth/login`, {
       method: 'POST',
@@ -321,7 +323,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: "EXECUTE AS USER 'root' (SELECT 1)", as: 'user',
       message: /EXECUTE AS USER is not authorized: actor 'uma' with role user cannot target 'root'/i },
   ],
-  // Only agents meet these two, as the error of a tool.
+  // Only agents get SCOPE and BUDGET, as errors of a tool call.
   async SCOPE({ user }) {
     const agent = await McpAgent.create(user, 'scoped');
     const { structured, text } = await agent.call('query', { sql: 'DELETE FROM e.t WHERE id = 1' });
@@ -382,10 +384,10 @@ const catalogue: Record<string, Provoked> = {
       const leave = new AbortController();
       const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), leave.signal)
         .catch(() => undefined);
-      const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'"; // but not this one
+      const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'"; // does not match itself
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
       const stopping = s.stop();
-      // what comes on an open connection while the slow statement is waited for
+      // Send requests on an open connection while the shutdown waits for the slow statement.
       let reply = await ask();
       while (reply.http === 200) {
         reply = await ask();
@@ -403,7 +405,7 @@ const catalogue: Record<string, Provoked> = {
   FORWARD_FAILED: { never: 'a server alone asks no other' },
   NOMEM: { never: 'the machine would have to be out of memory; what a client sends is bounded before (TOO_LARGE)' },
   MEMORY_LOW: { never: 'needs a process with little memory left: limits.test.ts provokes it' },
-  // No file may grow: what RocksDB writes first is refused.
+  // Limits the file size to one byte, so that RocksDB's next write fails.
   async IO({ isolated }) {
     await isolated({ wrapper: ['sh', '-c', "trap '' XFSZ; exec \"$@\"", 'sh'] }, async (s) => {
       await s.root().all('CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY)');
@@ -411,22 +413,23 @@ const catalogue: Record<string, Provoked> = {
       assert.equal(spawnSync('prlimit', ['--pid', String(s.pid), '--fsize=1:1']).status, 0);
       const sql = 'INSERT INTO e.t VALUES (1)';
       check('IO', await s.root().sql(sql), { sql, message: /^/ });
-      check('IO', await s.root().sql(sql), { sql, message: /^/ }); // and stays so until a restart
+      check('IO', await s.root().sql(sql), { sql, message: /^/ }); // writes keep failing until a restart
       await uma.ok('SELECT 1');
       await s.kill();
     });
   },
-  // Bytes of a data file change while the server is down. Others than admins learn a request id only.
+  // Corrupts a data file while the server is stopped. Users other than administrators see only a request id.
   async CORRUPT({ isolated }) {
     await isolated({}, async (s) => {
       await s.root().all("CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY, v TEXT) " +
         "WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')");
-      const uma = await s.createUser('uma'); // now: a login writes, which a damaged store may refuse
+      // Log in before the corruption, because a login writes and a corrupt store may reject writes.
+      const uma = await s.createUser('uma');
       for (let i = 0; i < 40; i++) {
         const noise = Array.from({ length: 2000 }, () => Math.random().toString(36).slice(2)).join('');
         await s.root().ok(`INSERT INTO e.t VALUES (${i}, '${noise}')`);
       }
-      await s.restart(); // what was in the log is now in a data file
+      await s.restart(); // flushes the write-ahead log to a data file
       await s.stop();
       const files = (readdirSync(s.dataDir, { recursive: true }) as string[])
         .filter((f) => f.endsWith('.sst')).map((f) => join(s.dataDir, f));
@@ -488,7 +491,7 @@ after(async () => {
   await server.stop();
 });
 
-// What drivers tell apart by PostgreSQL's five characters.
+// Errors that drivers distinguish by SQLSTATE.
 const states: Record<string, string> = {
   'INSERT INTO e.t (id, n) VALUES (1, 1)': '23505',
   'INSERT INTO e.t (id) VALUES (77)': '23502',
@@ -504,7 +507,7 @@ const states: Record<string, string> = {
   'COMMIT': '25P01',
 };
 
-describe('the catalogue of errors', { concurrency: false }, () => {
+describe('the error catalog', { concurrency: false }, () => {
   test('has a SQLSTATE for each cause', async () => {
     await tools.root.sql('INSERT INTO e.t (id, n) VALUES (1, 1)');
     for (const [sql, state] of Object.entries(states)) {
@@ -512,7 +515,7 @@ describe('the catalogue of errors', { concurrency: false }, () => {
       assert.equal(error?.sqlstate, state, `${sql}: ${JSON.stringify(error)}`);
     }
   });
-  test('is complete', () => {
+  test('covers every code in api/errors.def', () => {
     assert.ok(codes.size >= 33, 'api/errors.def is not read as it is written');
     assert.equal(codes.size, (readFileSync(join(root, 'api/errors.def'), 'utf8').match(/^KL_ERROR\(/gm) ?? []).length);
     assert.deepEqual(Object.keys(catalogue).sort(), [...codes.keys()].sort());
@@ -524,7 +527,7 @@ describe('the catalogue of errors', { concurrency: false }, () => {
           const client = failing.as === 'user' ? tools.user : tools.root;
           const reply = await client.sql(failing.sql, failing.params);
           check(name, reply, failing);
-          // who may see the statement that failed, sees it
+          // Ordinary users do not get error details.
           if (failing.as === 'user') {
             assert.equal(reply.error!.details, undefined);
           }
@@ -535,20 +538,20 @@ describe('the catalogue of errors', { concurrency: false }, () => {
       test(name, { timeout: 60_000 }, () => provoked(tools));
     }
   }
-  test('an error of the request itself says so, without position', async () => {
+  test('reports a malformed request body without a position', async () => {
     for (const body of ['{"sql": "SELECT 1"', '', '[]', '{"sql": 7}', '{"params": []}']) {
       const reply = await sqlWith(server, { authorization: `Bearer ${server.root().token}` }, body);
       check('INVALID_INPUT', reply, { sql: body, message: /^Invalid JSON payload:/ });
     }
   });
-  test('errors of joins speak of the aliases and types that the statement has', async () => {
+  test('uses the aliases and types of the statement in errors of joins', async () => {
     const where = async (condition: string) =>
       (await tools.root.sql(`SELECT 1 FROM e.t a JOIN (SELECT gen_random_uuid() AS u) b ON ${condition}`)).error!;
     assert.match((await where('a.idd = 1')).hint!, /the column "a\.id"/);
     assert.match((await where('t.id = 1')).hint!, /the table alias "a"/);
     assert.match((await where("b.u = 'abc'")).message, /^invalid input syntax for type uuid: "abc"/);
   });
-  test('positions count bytes of the whole request', async () => {
+  test('reports positions as byte offsets in the whole request', async () => {
     const sql = "/* é */ SELECT 'ü', 1;\n  -- ö\n  SELECT nope FROM e.t";
     check('NOT_FOUND', await tools.root.sql(sql), { sql, message: /nope/, at: 'nope' });
   });

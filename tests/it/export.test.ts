@@ -1,4 +1,5 @@
-// EXPORT USER DATA: all that a user has in USER tables, nothing of anybody else, as a file to download.
+// Tests EXPORT USER DATA, which creates a downloadable file with all of a user's rows in USER tables and no data of
+// other users.
 import assert from 'node:assert/strict';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
@@ -59,12 +60,12 @@ after(async () => {
 });
 
 describe('an export', { concurrency: false }, () => {
-  test('before there is one', async () => {
+  test('is not listed by SHOW EXPORT before one is created', async () => {
     assert.deepEqual(await ann.rows('SHOW EXPORT'), []);
     assert.deepEqual((await ann.ok('SHOW EXPORT')).schema!.map((c) => c.name),
       ['job_id', 'status', 'created_at', 'message', 'download_url']);
   });
-  test('is made of rows in both tiers', async () => {
+  test('completes for a table with hot and archived rows', async () => {
     await ann.ok(
       "INSERT INTO x.notes SELECT i, 'note ' || i, '2026-01-02 03:04:05', '{\"n\": 1}', X'00FF', 1.50, true " +
       "FROM generate_series(1, 3000) AS g(i)");
@@ -80,7 +81,7 @@ describe('an export', { concurrency: false }, () => {
     assert.match(String(row.download_url), new RegExp(`^${server.url}/v1/exports/ann/export-ann-\\d{8}-\\d{6}$`));
     url = String(row.download_url);
   });
-  test('is a zip file', async () => {
+  test("is a ZIP file with a manifest and only the user's rows", async () => {
     const reply = await get(ann, url);
     assert.equal(reply.status, 200);
     assert.equal(reply.headers.get('content-type'), 'application/zip');
@@ -113,7 +114,7 @@ describe('an export', { concurrency: false }, () => {
     assert.ok(!('x.all_of_us' in tables));
     assert.ok(!zip.includes('bob') && ![...files.values()].some((f) => f.includes('bob')));
   });
-  test('has the same rows as Parquet', async () => {
+  test('contains the same rows in Parquet format', async () => {
     const file = unzip(zip).get('x.notes.parquet')!;
     assert.deepEqual(
       await parquet(file, 'SELECT count(*) AS n, sum(id) AS ids, sum(price) AS price, count(doc) AS docs FROM file'),
@@ -121,7 +122,7 @@ describe('an export', { concurrency: false }, () => {
     assert.deepEqual(
       await parquet(file, 'SELECT body, "at" FROM file WHERE id = 77'), ['body,at', 'note 77,2026-01-02 03:04:05']);
   });
-  test('comes in parts', async () => {
+  test('supports range requests', async () => {
     const part = async (range: string) => {
       const reply = await get(ann, url, { range });
       return { status: reply.status, range: reply.headers.get('content-range'), body: await body(reply) };
@@ -135,7 +136,7 @@ describe('an export', { concurrency: false }, () => {
     const head = await get(ann, url, {}, 'HEAD');
     assert.equal(Number(head.headers.get('content-length')), zip.length);
   });
-  test('is the owner\'s and the administrators\'', async () => {
+  test('can be downloaded only by its owner and administrators', async () => {
     const refused = await get(bob, url);
     assert.equal(refused.status, 403);
     assert.equal((await refused.json()).error.message, 'You can only download your own exports');
@@ -144,7 +145,7 @@ describe('an export', { concurrency: false }, () => {
     assert.deepEqual(await body(await get(root, url)), zip);
     await ann.fail('SELECT * FROM system.exports', 'PERMISSION_DENIED');
   });
-  test('a link gets it by the cookie of a login, which is for nothing else', async () => {
+  test('can be downloaded with a login cookie, which does not authorize SQL', async () => {
     const asked = (at: string, token: string, more: RequestInit = {}) =>
       fetch(at, { ...more, headers: { cookie: `theme=dark; kalamdb_auth=${token}`, ...more.headers } });
     const reply = await asked(url, ann.token);
@@ -156,7 +157,7 @@ describe('an export', { concurrency: false }, () => {
     const sql = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' };
     assert.equal((await asked(`${server.url}/v1/api/sql`, ann.token, sql)).status, 401);
   });
-  test('others are not found', async () => {
+  test('returns 404 for unknown or invalid paths', async () => {
     for (const path of ['ann/export-ann-20200101-000000', 'ann/export-bob-20200101-000000', 'ann/x', 'ann/', 'ann',
       '..%2F..%2Fserver.toml/x', 'ann/..%2F..%2Fkalamdb.lock', 'ann%00/x']) {
       const reply = await get(root, `${server.url}/v1/exports/${path}`);
@@ -164,18 +165,18 @@ describe('an export', { concurrency: false }, () => {
       assert.equal((await reply.json()).code, 'EXPORT_NOT_FOUND');
     }
   });
-  test('one a day', async () => {
+  test('is limited to one per user per day', async () => {
     await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /exported today already/);
     await exportOf(bob);
     assert.equal((await bob.rows('SHOW EXPORT')).length, 1);
   });
-  test('nothing else is left behind', async () => {
+  test('leaves no temporary files', async () => {
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
     assert.deepEqual(readdirSync(join(server.dataDir, 'exports')).sort(), ['ann', 'bob']);
   });
 });
 
-test('one that is sent in many pieces, and clients that leave', async () => {
+test('a large export downloads completely, and aborted downloads leak no file descriptors', async () => {
   const eve = await server.createUser('eve', 'user');
   await eve.ok(
     "INSERT INTO x.notes (id, body) SELECT i, md5(i::text) || md5((-i)::text) || md5((2 * i)::text) || md5((3 * " +
@@ -195,7 +196,7 @@ test('one that is sent in many pieces, and clients that leave', async () => {
   await eventually(() => assert.deepEqual(openFiles(), []));
 });
 
-test('names that are no plain part of a path', async () => {
+test('an export works for a user name with characters that are special in paths', async () => {
   const odd = await server.createUser('. a%2Fb+é"', 'user');
   await odd.ok("INSERT INTO x.notes (id, body) VALUES (1, 'odd')");
   await exportOf(odd);

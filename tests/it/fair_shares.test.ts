@@ -1,4 +1,5 @@
-// A few users cannot take all memory for queries or STREAM tables, or all turns of the live queries that run again.
+// Tests that a few users cannot take all the memory for queries or STREAM tables, or all the capacity for rerunning
+// live queries.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -17,7 +18,7 @@ before(async () => {
   root = server.root();
   [ben, eve] = [await server.createUser('ben'), await server.createUser('eve')];
 });
-after(() => server.kill()); // the last test leaves endless queries behind
+after(() => server.kill()); // the last test leaves long-running queries behind
 
 const metric = async (name: string) => (await scrape(server.url)).get(name);
 
@@ -30,7 +31,7 @@ async function fillMemory(wire: Wire): Promise<void> {
   }
 }
 
-test('a full STREAM memory accepts small users, and evicts the oldest rows of the largest', async () => {
+test('when STREAM memory is full, small users can insert and the largest user loses its oldest rows', async () => {
   await root.all(`CREATE TABLE typing (id INT, b TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
     CREATE TABLE cursors (id INT, b TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)`);
   for (const from of [1, 601]) {

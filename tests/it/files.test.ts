@@ -1,4 +1,4 @@
-// Files in FILE columns: from a multipart statement to a download, and who may see them.
+// Tests FILE columns: uploads in multipart requests, downloads, and access control.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -36,7 +36,7 @@ after(async () => {
 });
 
 describe('files', { concurrency: false }, () => {
-  test('a file comes back as it was sent, under every address', async () => {
+  test('a file is downloaded unchanged from each of its URLs', async () => {
     const photo = new File([png], 'Cat Photo.png', { type: 'image/png' });
     await uploaded(alice, 'INSERT INTO f.docs (id, note, scan) VALUES ($1, $2, FILE("pic"))', { pic: photo }, [1, 'x']);
     const result = await alice.ok('SELECT scan FROM f.docs WHERE id = 1');
@@ -61,7 +61,7 @@ describe('files', { concurrency: false }, () => {
     }
   });
 
-  test('nobody reads the file of another user', async () => {
+  test("a user cannot download another user's file", async () => {
     const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 1');
     const at = { sub: ref.sub, at: ref.id };
     const status = async (who: Client | null, query = '') =>
@@ -74,14 +74,14 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(bob, '?user_id=nobody'), 403);
     assert.equal(await status(root, '?user_id=alice'), 200);
     assert.equal(await status(null), 401);
-    // not by a row that names it either
+    // Inserting a row that references the file does not grant access either.
     const own = JSON.stringify(ref).replaceAll("'", "''");
     await assert.rejects(bob.ok(`INSERT INTO f.docs VALUES (1, 'stolen', '${own}')`), /no such file/);
     await assert.rejects(bob.ok("INSERT INTO f.docs VALUES (1, 'no file', '{\"a\":1}')"), /takes files only/);
     assert.equal(await status(bob), 404);
   });
 
-  test('shared files are for those who may read the table', async () => {
+  test('files of a SHARED table require read access to the table', async () => {
     for (const table of ['f.logos', 'f.hidden']) {
       await uploaded(root, `INSERT INTO ${table} VALUES (1, FILE('a'))`, { a: new File(['text'], 'a.txt') });
       const ref = await reference(root, `SELECT logo FROM ${table}`);
@@ -94,7 +94,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(filesBelow(storage('shared/f/logos')).length, 1);
   });
 
-  test('addresses that lead nowhere', async () => {
+  test('unknown files return 404, and malformed URLs return 400', async () => {
     const status = async (table: string, sub: string, at: string) => {
       const reply = await download(alice, server.url, table, { sub, at });
       return [reply.status, (await reply.json()) as { error: unknown; code?: string }] as const;
@@ -112,7 +112,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal((await status('f.s', 'f0001', '1'))[0], 400);
   });
 
-  test('what does not fit together is refused, and leaves nothing', async () => {
+  test('invalid uploads are rejected and leave no files', async () => {
     const before = filesBelow(storage());
     const one = { a: 'one' };
     const insert = "INSERT INTO f.docs VALUES (7, '', FILE('a'))";
@@ -135,14 +135,14 @@ describe('files', { concurrency: false }, () => {
     const json = await alice.sql(insert);
     assert.equal(json.error?.code, 'INVALID_INPUT');
     assert.match(json.error!.message, /FILE placeholders require multipart\/form-data/);
-    // the statement itself fails
+    // The upload is valid, but the statement fails or writes no row.
     await refused('SQL_EXECUTION_ERROR', /already exists/, alice, "INSERT INTO f.docs VALUES (1, '', FILE('a'))", one);
     await uploaded(alice, "INSERT INTO f.docs VALUES (1, '', FILE('a')) ON CONFLICT DO NOTHING", one);
     await uploaded(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 999", one);
     await eventually(() => assert.deepEqual(filesBelow(storage()), before));
   });
 
-  test('texts that look like a file are none', async () => {
+  test('FILE(...) in a string literal or comment is not a placeholder', async () => {
     await alice.ok("INSERT INTO f.plain VALUES (1, 'FILE(''a'') file(\"b\")')");
     assert.equal(await alice.value('SELECT v FROM f.plain WHERE id = 1'), 'FILE(\'a\') file("b")');
     const sql = `INSERT INTO f.docs (id, note, scan) VALUES (20, 'FILE("x")', File ( "a" )) -- FILE("y")`;
@@ -150,7 +150,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await alice.value('SELECT note FROM f.docs WHERE id = 20'), 'FILE("x")');
   });
 
-  test('one content is stored once, and folders fill up', async () => {
+  test('identical content is stored once, and a new directory starts when one is full', async () => {
     const folder = storage('user/bob/f/docs');
     await Promise.all(Array.from({ length: 6 }, (_, i) =>
       uploaded(bob, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: new File(['same'], `${i}.txt`) }, [i])));
@@ -164,7 +164,7 @@ describe('files', { concurrency: false }, () => {
     }
   });
 
-  test('a file goes out of sight with its row', async () => {
+  test('a file is unavailable once no row references it', async () => {
     await uploaded(alice, "INSERT INTO f.docs VALUES (30, '', FILE('a'))", { a: 'first' });
     const first = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 30');
     await uploaded(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 30", { a: 'second' });
@@ -172,7 +172,7 @@ describe('files', { concurrency: false }, () => {
     const status = async (ref: { sub: string; id: string }) =>
       (await download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).status;
     assert.deepEqual([await status(first), await status(second)], [404, 200]);
-    // a reference may be written again while the file is kept
+    // A reference can be written again while the file is still retained.
     await alice.ok('INSERT INTO f.docs VALUES (31, $1, $2)', ['again', JSON.stringify(first)]);
     await alice.ok("UPDATE f.docs SET note = 'other' WHERE id = 30");
     assert.deepEqual([await status(first), await status(second)], [200, 200]);
@@ -180,7 +180,7 @@ describe('files', { concurrency: false }, () => {
     assert.deepEqual([await status(first), await status(second)], [404, 404]);
   });
 
-  test('a service uploads for its users', async () => {
+  test('a service account can upload and download files for its users', async () => {
     const service = await server.createUser('uploader', 'service');
     await uploaded(service, `EXECUTE AS USER 'bob' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'for bob' });
     const ref = await reference(bob, 'SELECT scan FROM f.docs WHERE id = 50');
@@ -192,7 +192,7 @@ describe('files', { concurrency: false }, () => {
       `EXECUTE AS USER 'alice' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'x' });
   });
 
-  test('ranges, and what is known already', async () => {
+  test('downloads support range requests and conditional requests', async () => {
     await uploaded(alice, "INSERT INTO f.docs VALUES (60, '', FILE('a'))", { a: new File(['0123456789'], 'a.txt') });
     const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 60');
     const at = { sub: ref.sub, at: ref.id };
@@ -215,7 +215,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await (await download(alice, server.url, 'f.docs', { sub: empty.sub, at: empty.id })).text(), '');
   });
 
-  test('no browser runs what a user has sent, whatever it claims to be', async () => {
+  test('uploaded content is never served as executable, whatever type it declares', async () => {
     const page = '<!DOCTYPE html><script>alert(1)</script>';
     const drawing = '<?xml version="1.0"?><svg xmlns="http://www.w3.org/2000/svg"><script>alert(1)</script></svg>';
     const cases: [File, string, string, boolean][] = [
@@ -247,7 +247,7 @@ describe('files', { concurrency: false }, () => {
     }
   });
 
-  test('everybody sees what their files come to', async () => {
+  test("system.user_stats shows a user's uploads and their size", async () => {
     const carl = await server.createUser('carl');
     for (const id of [1, 2]) {
       await uploaded(carl, "INSERT INTO f.docs (id, scan) VALUES ($1, FILE('a'))", { a: '12345' }, [id]);
@@ -256,7 +256,7 @@ describe('files', { concurrency: false }, () => {
       [['docs', '2', '10']]);
   });
 
-  test('names with anything in them', async () => {
+  test('file names with special characters are preserved, and stored paths are sanitized', async () => {
     const names = [
       '../../etc/passwd', 'C:\\x\\y.TXT', 'Ünï "quoted" %41 😀.png', 'a'.repeat(400) + '.txt', '.', '-- ;.x y',
       "it's; DROP TABLE f.docs; --.pdf", 'new\nline.txt'];
@@ -275,7 +275,7 @@ describe('files', { concurrency: false }, () => {
     assert.ok(filesBelow(storage()).every((path) => /^[\w/.-]+$/.test(path)));
   });
 
-  test('a link works without a login, for its file and its time', async () => {
+  test('a signed URL works without a login, only for its file and until it expires', async () => {
     const link = "SELECT FILE_URL(scan, $1) FROM f.docs WHERE id = 60";
     const url = String(await alice.value(link, [60]));
     assert.match(url, /^\/v1\/files\/signed\/\d+-a\.txt\?user=alice&expires=\d+&signature=[\w-]{43}$/);
@@ -286,7 +286,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(url.replace(/expires=(\d+)/, (_, s) => `expires=${Number(s) + 1}`)), 403);
     assert.equal(await status(url.replace('user=alice', 'user=bob')), 403);
     assert.equal(await status(url.replace(/.$/, '')), 403);
-    // by way of DuckDB too; nobody makes one for a file that is not his
+    // FILE_URL also works in DuckDB. A user cannot create a working URL for another user's file.
     assert.match(String(await alice.value(`SELECT max(FILE_URL(d.scan, 60)) FROM f.docs d JOIN f.docs e USING (id)
       WHERE id = 60`)), /user=alice/);
     const ref = await alice.value('SELECT scan FROM f.docs WHERE id = 60');
@@ -299,7 +299,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(url), 404);
   });
 
-  test('a request that is sent again under its key stores nothing more', async () => {
+  test('a retry with the same Idempotency-Key replays the response and stores no second file', async () => {
     const send = (text: string) => uploaded(
       alice, "INSERT INTO f.docs (id, scan) VALUES (65, FILE('a')) RETURNING scan", { a: text }, undefined,
       { 'idempotency-key': 'upload-1' });
@@ -311,7 +311,7 @@ describe('files', { concurrency: false }, () => {
     await assert.rejects(send('twice'), /IDEMPOTENCY_KEY_REUSED/);
   });
 
-  test('kalam and curl send files', async () => {
+  test('the CLI and curl can upload files', async () => {
     const path = join(server.dir, "it's a file.txt");
     writeFileSync(path, 'from a file');
     const run = promisify(execFile);

@@ -1,5 +1,5 @@
-// Whatever fails or kills the server while files come and go: each row has its file, each file a row, and a full disk
-// has a name.
+// Injects failures and crashes while files are uploaded and removed. Afterward, every row must have its file and every
+// file must have a row. A full disk must be reported as DISK_FULL.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,6 +20,7 @@ async function setUp(root: Client): Promise<void> {
   await root.all("CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
 }
 
+/** Uploads four files and one duplicate row, ignoring errors. Returns the ids of the acknowledged rows. */
 async function come(root: Client): Promise<Set<number>> {
   const sure = new Set<number>();
   for (let id = 1; id <= 4; id++) {
@@ -33,6 +34,7 @@ async function come(root: Client): Promise<Set<number>> {
   return sure;
 }
 
+/** Asserts that the acknowledged rows exist, and that the stored files are exactly those that the rows reference. */
 async function fits(server: Server, sure: Set<number>): Promise<void> {
   const root = server.root();
   const rows = (await root.rows('SELECT id, scan FROM f.docs ORDER BY id'))
@@ -46,7 +48,7 @@ async function fits(server: Server, sure: Set<number>): Promise<void> {
   await eventually(() => assert.deepEqual(filesBelow(join(server.dataDir, 'storage/user/root/f/docs')), names));
 }
 
-describe('files and faults', { concurrency: 2 }, () => {
+describe('files with fault injection', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
     for (const how of ['', '!']) {
@@ -70,7 +72,7 @@ describe('files and faults', { concurrency: 2 }, () => {
     }
   }
 
-  test('a full disk refuses the upload, not the next one', async () => {
+  test('an upload fails with DISK_FULL, and the next one succeeds', async () => {
     const server = await Server.start({ env: { KALAMDB_FAULT: 'file.stage.write:1' } });
     await setUp(server.root());
     await refused('DISK_FULL', /No space left on device/, server.root(), insert, { a: 'x' }, [1]);

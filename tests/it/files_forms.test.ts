@@ -1,5 +1,5 @@
-// Forms and downloads as no well-behaved client writes them: types in capitals, names that deceive, parts that nobody
-// asked for, and ranges beyond all numbers.
+// Tests unusual and hostile multipart forms and downloads: uppercase MIME types, misleading file names, unexpected
+// parts, and ranges that overflow.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { download, reference, type Reference } from './lib/files.js';
@@ -29,7 +29,7 @@ async function post(...parts: Part[]): Promise<Reply> {
   return { http: reply.status, headers: reply.headers, ...JSON.parse(await reply.text()) };
 }
 
-/** A row with this file: what the server made of it. */
+/** Inserts a row with the given file and returns the reference that the server created. */
 async function put(disposition: string, content: string, type?: string): Promise<Reference> {
   const id = ++next;
   const reply = await post(['name="sql"', `INSERT INTO f.docs VALUES (${id}, FILE('a'))`],
@@ -40,7 +40,7 @@ async function put(disposition: string, content: string, type?: string): Promise
 const get = (ref: Reference, headers: Record<string, string> = {}, method?: string) =>
   download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id }, { headers, method });
 
-test('capitals do not make a script or a page of a file', async () => {
+test('an uppercase MIME type does not make a file executable in a browser', async () => {
   const types = [
     'TEXT/JAVASCRIPT', 'Application/ECMAScript', 'TEXT/HTML', 'VIDEO/X+XML', 'audio/X+Xml',
     'application/vnd.openxml+xml', 'Text/XSL', 'text/CSS', 'MULTIPART/x-mixed-replace'];
@@ -52,7 +52,7 @@ test('capitals do not make a script or a page of a file', async () => {
   }
 });
 
-test('a text that begins like an image is a text, in its own letters', async () => {
+test('text that resembles a media file signature is served as UTF-8 text', async () => {
   for (const text of ['BMW sells fewer cars', 'ID3 tags are old', 'The big WAVE', 'Grüße aus Köln']) {
     const reply = await get(await put('filename="a.txt"', text));
     assert.equal(reply.headers.get('content-type'), 'text/plain; charset=utf-8', text);
@@ -60,7 +60,7 @@ test('a text that begins like an image is a text, in its own letters', async () 
   }
 });
 
-test('names are read as clients write them, and do not deceive', async () => {
+test('file names are decoded, and control and direction override characters are removed', async () => {
   const cases = [
     [String.raw`filename="C:\\x\\"`, 'C:\\x\\'],
     [String.raw`filename="a \"b\".txt"`, 'a "b".txt'],
@@ -74,7 +74,7 @@ test('names are read as clients write them, and do not deceive', async () => {
   }
 });
 
-test('texts that nobody asked for take no memory, and one part has one meaning', async () => {
+test('unknown form fields do not count against memory limits, and duplicate parts are rejected', async () => {
   const large = 'x'.repeat(9_000_000);
   const sql = ['name="sql"', 'SELECT 1'] as const;
   const form = new FormData();
@@ -90,7 +90,7 @@ test('texts that nobody asked for take no memory, and one part has one meaning',
   assert.match(twice.error!.message, /two parts are named sql/);
 });
 
-test('ranges of any size, and only where they mean something', async () => {
+test('huge ranges are clamped, and unsupported or invalid ranges are ignored', async () => {
   const ref = await put('filename="a.txt"', '0123456789');
   const far = '9'.repeat(30);
   const cases: [string, number, string, string | null][] = [

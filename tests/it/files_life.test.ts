@@ -1,4 +1,5 @@
-// Files with their rows: backup, export, erasure, DROP TABLE, a killed server, other storages.
+// Tests that files follow their rows through backup, export, erasure, DROP TABLE and crashes, and that they work in
+// remote storages.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -56,7 +57,7 @@ describe('files and their rows', { concurrency: false }, () => {
     await Promise.all((await who.rows(all)).map(([, ref]) => text(who, JSON.parse(ref as string))));
   const annsTexts = ['ann 0', 'ann 1', 'ann 2', 'ann 0'];
 
-  test('archived rows keep their files, and lose them when they are deleted', async () => {
+  test("archived rows keep their files until the rows are deleted", async () => {
     await flush(root, 'f.docs');
     assert.deepEqual(await texts(ann), annsTexts);
     const ref = await reference(ann, 'SELECT scan FROM f.docs WHERE id = 1');
@@ -68,7 +69,7 @@ describe('files and their rows', { concurrency: false }, () => {
     assert.equal(await text(ann, ref), 'ann 1');
   });
 
-  test('an export has them', async () => {
+  test("an export contains the user's files", async () => {
     await ann.ok('EXPORT USER DATA');
     const url = await eventually(async () => {
       const [row] = await ann.objects('SHOW EXPORT');
@@ -84,7 +85,7 @@ describe('files and their rows', { concurrency: false }, () => {
     assert.equal([...zip.keys()].filter((name) => name.startsWith('files/')).length, 4);
   });
 
-  test('a backup has them, and a restore brings them back', async () => {
+  test('a backup contains the files, and a restore recovers them', async () => {
     const before = await ann.rows(all);
     await job(root, "BACKUP DATABASE TO 'kept'");
     await ann.ok('DELETE FROM f.docs WHERE TRUE');
@@ -96,12 +97,12 @@ describe('files and their rows', { concurrency: false }, () => {
     assert.deepEqual(await texts(ann), annsTexts);
     assert.deepEqual(await texts(bob), annsTexts.map((t) => t.replace('ann', 'bob')));
     await eventually(() => assert.equal(stored().length, 6, stored().join()));
-    await uploaded(ann, insert, { a: 'ann 2' }, [10]); // known content after a restore too
+    await uploaded(ann, insert, { a: 'ann 2' }, [10]); // content is still deduplicated after a restore
     assert.equal(stored('ann').length, 3);
     await ann.ok('DELETE FROM f.docs WHERE id = 10');
   });
 
-  test('an erased user leaves no byte of them, and the receipt counts them', async () => {
+  test("an erasure deletes the user's files, and the receipt counts them", async () => {
     const [content, name] = [randomUUID(), randomUUID()];
     const holding = () => filesBelow(server.dataDir).filter((path) => {
       const bytes = readFileSync(join(server.dataDir, path));
@@ -120,7 +121,7 @@ describe('files and their rows', { concurrency: false }, () => {
     assert.deepEqual(await texts(ann), annsTexts);
   });
 
-  test('a dropped table takes them along', async () => {
+  test('DROP TABLE deletes the files of the table', async () => {
     await root.ok('CREATE TABLE f.more (id BIGINT PRIMARY KEY, scan FILE)');
     await uploaded(root, "INSERT INTO f.more VALUES (1, FILE('a'))", { a: 'x' });
     const ref = await reference(root, 'SELECT scan FROM f.more');
@@ -131,7 +132,7 @@ describe('files and their rows', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(stored(), []));
   });
 
-  test('a table that is made anew while files come names none that went with the old one', async () => {
+  test('a table that is recreated during uploads references no file of the dropped table', async () => {
     const create = 'CREATE TABLE f.anew (id BIGINT PRIMARY KEY, scan FILE)';
     await root.ok(create);
     for (let i = 0; i < scaled(40); i++) {
@@ -145,7 +146,7 @@ describe('files and their rows', { concurrency: false }, () => {
     }
   });
 
-  test('a dropped column too, and --check looks at all that is left', async () => {
+  test('DROP COLUMN makes its files unavailable, and --check verifies the remaining files', async () => {
     await root.ok("CREATE TABLE f.kept (id BIGINT PRIMARY KEY, a FILE, b FILE) WITH (TYPE = 'USER')");
     await uploaded(ann, "INSERT INTO f.kept VALUES (1, FILE('a'), FILE('b'))", { a: 'a stays', b: 'b goes' });
     const b = await reference(ann, 'SELECT b FROM f.kept');
@@ -164,8 +165,7 @@ describe('files and their rows', { concurrency: false }, () => {
   });
 });
 
-// Whatever moment the server is killed at: each row has its file, and each file a row.
-test('the files of a user have a limit, and count until they are removed', async () => {
+test("files count against their user's quota until they are removed", async () => {
   const server = await Server.start({ config: { 'files.user_bytes': 1000 } });
   const root = server.root();
   await setUp(root);
@@ -178,10 +178,10 @@ test('the files of a user have a limit, and count until they are removed', async
     refused('FILE_QUOTA_EXCEEDED', new RegExp(`'ann' may have 1000 bytes .*: they have ${have}, and ${more} more`),
       ann, insert, { a: 'x'.repeat(more) }, [99]);
   await uploaded(ann, insert, { a: 'a'.repeat(300) }, [1]);
-  await uploaded(ann, insert, { a: 'a'.repeat(300) }, [2]); // once on the disk, but a row each
+  await uploaded(ann, insert, { a: 'a'.repeat(300) }, [2]); // stored once, but counted for each row
   await uploaded(ann, short, { a: 'b'.repeat(300) }, [1]);
   await full(900, 101);
-  await refused('SQL_EXECUTION_ERROR', /exists/, ann, insert, { a: 'c'.repeat(100) }, [1]); // leaves nothing
+  await refused('SQL_EXECUTION_ERROR', /exists/, ann, insert, { a: 'c'.repeat(100) }, [1]); // uses no quota
   await uploaded(bob, insert, { a: 'd'.repeat(1000) }, [1]);
   await uploaded(root, "INSERT INTO f.everybodys VALUES (1, FILE('a'))", { a: 'e'.repeat(2000) });
   await server.restart();
@@ -199,6 +199,7 @@ test('the files of a user have a limit, and count until they are removed', async
   assert.match(check(server.dataDir), /all is well/);
 });
 
+// Kills the server at random times during uploads.
 test('a killed server leaves no file without a row, and no row without a file', async () => {
   const random = seeded('files');
   const server = await Server.start();
@@ -232,7 +233,7 @@ test('a killed server leaves no file without a row, and no row without a file', 
   await server.stop();
 });
 
-describe('in another storage', { concurrency: false }, () => {
+describe('files in a remote storage', { concurrency: false }, () => {
   let store: ObjectStore;
   let proxy: TroubledStore;
   let server: Server;
@@ -256,7 +257,7 @@ describe('in another storage', { concurrency: false }, () => {
     await store.stop();
   });
 
-  test('a file goes there and comes from there, whole and in part', async () => {
+  test('a file is uploaded, and is downloaded in full and by range', async () => {
     const content = Buffer.alloc(2_000_000, 'abcdefg');
     await uploaded(root, insert, { a: new File([content], 'large.bin') }, [1]);
     const ref = await reference(root, 'SELECT scan FROM f.docs');
@@ -271,7 +272,7 @@ describe('in another storage', { concurrency: false }, () => {
     await eventually(async () => assert.equal((await store.objects('')).length, 1));
   });
 
-  test('one that refuses the server tells its users nothing', async () => {
+  test('an access error of the storage is logged but not revealed to users', async () => {
     const ann = await server.createUser('ann');
     await proxy.make({ kind: 'status', status: 403, code: 'AccessDenied' });
     await refused('INTERNAL_ERROR', /^(?!.*(away|bucket|f0001))/, ann, insert, { a: 'x' }, [2]);
@@ -279,7 +280,7 @@ describe('in another storage', { concurrency: false }, () => {
     assert.match(server.log(), /cannot write .* 403 AccessDenied/);
   });
 
-  test('content that has changed on its way is not handed out as whole', async () => {
+  test('a download fails if its content is corrupted in transit', async () => {
     const ref = await reference(root, 'SELECT scan FROM f.docs');
     await proxy.make({ kind: 'damage' });
     const reply = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
@@ -288,7 +289,7 @@ describe('in another storage', { concurrency: false }, () => {
     assert.match(server.log(), /is not what was written/);
   });
 
-  test('one that is away fails the statement, not the server', async () => {
+  test('an unreachable storage fails the statement, and the server keeps running', async () => {
     await proxy.make({ kind: 'refuse' });
     await refused('OVERLOADED', /does not answer/, root, insert, { a: 'x' }, [2]);
     assert.deepEqual(await root.rows('SELECT id FROM f.docs'), [['1']]);

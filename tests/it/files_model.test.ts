@@ -1,5 +1,6 @@
-// Files against a model: whatever is written, archived and deleted, each row has its files, and a storage has nothing
-// that no row has named for as long as deleted rows are kept. Time passes in leaps.
+// Model-based test of files. After random writes, flushes and deletes, every row must have its files, and the storage
+// must contain no file that has been unreferenced for longer than the retention period of deleted rows. The test
+// advances the server's clock in steps.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
@@ -21,7 +22,7 @@ class Model {
   constructor(private readonly root: Client, private readonly random: Random, readonly name: string,
     private readonly folder: string) {}
 
-  /** One statement, and what it does to the rows. */
+  /** Runs one random statement and applies its effect to the model's rows. */
   async step(): Promise<void> {
     const { root, random, rows, name } = this;
     const ids = [...rows.keys()];
@@ -85,14 +86,14 @@ class Model {
     return reply.status === 200 ? await reply.text() : `${reply.status}`;
   }
 
-  /** Nobody gets a file that no row has any more. */
+  /** Asserts that every previously seen file whose id is not in `named` returns 404. */
   async checkGone(named = new Set<string>()): Promise<void> {
     for (const ref of [...this.seen.values()].filter(({ id }) => !named.has(id))) {
       assert.equal(await this.text(ref), '404');
     }
   }
 
-  /** Every row has its files. */
+  /** Asserts that the rows and their files match the model, and that unreferenced files are unavailable. */
   async compare(): Promise<void> {
     const named = new Set<string>();
     const got = new Map<number, Row>();
@@ -107,7 +108,7 @@ class Model {
     await this.checkGone(named);
   }
 
-  /** Each content once. */
+  /** Asserts that the storage has one file for each distinct content. */
   checkStorage(dataDir: string): void {
     const wanted = new Set([...this.rows.values()].flatMap(({ a, b }) => [a, b]).filter((content) => content !== null));
     const stored = filesBelow(join(dataDir, 'storage', this.folder)).filter((path) => /^f\d/.test(path));
@@ -116,7 +117,7 @@ class Model {
 }
 
 const skip = isSanitized && 'the clock is moved by a preload';
-test('rows and their files, for days', { skip }, async () => {
+test('rows and their files match a model over many simulated hours', { skip }, async () => {
   const random = seeded('files and a model');
   const clock = movedClock();
   const server = await Server.start({ env: clock.env });
@@ -136,11 +137,11 @@ test('rows and their files, for days', { skip }, async () => {
     await (random.chance(0.3) ? server.kill() : server.stop());
     assert.match(check(server.dataDir), /all is well/);
     clock.set(2 * round);
-    await server.start(); // it looks for files that are due
+    await server.start(); // startup removes files whose retention has expired
     await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)), 20_000);
     await Promise.all(models.map((model) => model.compare()));
   }
-  // The files of a dropped column are found at the first look, and removed when they are old.
+  // The first scan finds the files of dropped columns. They are removed after the retention period.
   const [own] = models;
   await root.all('ALTER TABLE f.own DROP COLUMN a; ALTER TABLE f.own DROP COLUMN b');
   await server.restart();

@@ -1,4 +1,4 @@
-// Uploads that are large, slow, broken or not what they say, byte by byte over a socket.
+// Tests large, slow, interrupted and malformed uploads over a raw socket.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { connect, type Socket } from 'node:net';
@@ -11,7 +11,7 @@ import { eventually, scaled } from './lib/random.js';
 import { isSanitized, Server } from './lib/server.js';
 
 const GB = 1 << 30;
-const LARGE = Math.min(scaled(256 << 20), GB); // many times the memory that the server may use for it
+const LARGE = Math.min(scaled(256 << 20), GB); // many times the memory that the upload may use
 let server: Server;
 let alice: Client;
 
@@ -31,7 +31,7 @@ const open = (url = server.url): Promise<Socket> => new Promise((done, fail) => 
 const write = (socket: Socket, bytes: string | Buffer): Promise<void> =>
   new Promise((done, fail) => socket.write(bytes, (error) => error ? fail(error) : done()));
 
-/** The answer's status and body, as soon as it is there. */
+/** Returns the status and body of the next response as soon as it is complete. */
 const answer = (socket: Socket): Promise<{ status: number; json: { error?: { code: string; message: string } } }> =>
   new Promise((done, fail) => {
     let text = '';
@@ -56,7 +56,7 @@ const end = '\r\n--XX--\r\n';
 const peak = () => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
 
 describe('uploads', { concurrency: false }, () => {
-  test('a file of any size takes 64 MB of memory, up and down', async () => {
+  test('uploading and downloading a large file uses less than 64 MB of memory', async () => {
     const piece = Buffer.alloc(1 << 20, 'All work and no play makes Jack a dull boy. ');
     const digest = createHash('sha256');
     writeFileSync(`/proc/${server.pid}/clear_refs`, '5');
@@ -85,7 +85,7 @@ describe('uploads', { concurrency: false }, () => {
     assert.ok(isSanitized || peak() - before < 64 << 20, `${(peak() - before) >> 20} MB more`);
   });
 
-  test('chunks of any size, and a client that waits to be asked', async () => {
+  test('an upload can use chunks of any size and Expect: 100-continue', async () => {
     const socket = await open();
     const reply = answer(socket);
     await write(socket, head('Transfer-Encoding: chunked\r\nExpect: 100-continue'));
@@ -97,7 +97,7 @@ describe('uploads', { concurrency: false }, () => {
     await write(socket, '0\r\nTrailer: x\r\n\r\n');
     assert.equal((await reply).status, 200, JSON.stringify((await reply).json));
     assert.equal((await reference(alice, 'SELECT scan FROM f.docs WHERE id = 2')).size, 100_000);
-    // the same connection takes the next request
+    // The connection can be reused for another request.
     socket.removeAllListeners('data');
     const next = answer(socket);
     const sql = '{"sql":"SELECT 1"}';
@@ -107,7 +107,7 @@ describe('uploads', { concurrency: false }, () => {
     socket.destroy();
   });
 
-  test('files count against the limit of their user while they come', async () => {
+  test("files count against the user's quota while they are being uploaded", async () => {
     const small = await Server.start({ config: { 'files.user_bytes': 3_000_000, 'files.max_size_bytes': 2_000_000 } });
     await small.root().message('CREATE NAMESPACE f');
     await small.root().message("CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE='USER')");
@@ -137,7 +137,7 @@ describe('uploads', { concurrency: false }, () => {
     socket.destroy();
   }
 
-  test('an upload that is refused hears why, and leaves nothing', async () => {
+  test('a rejected upload gets an error response and leaves no files', async () => {
     const before = left();
     const piece = 'x'.repeat(300_000); // the server parses a body after each 256 KiB
     const cases: [string, string, number, string][] = [

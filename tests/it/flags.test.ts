@@ -1,4 +1,4 @@
-// The flags pk, nn and uq of result columns are the same whichever executor runs a statement.
+// Tests that the pk, nn and uq flags of result columns do not depend on the executor.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -21,7 +21,7 @@ after(async () => {
 const flags = async (sql: string) =>
   (await root.ok(sql)).schema!.map((c) => `${c.name}:${(c.flags ?? []).join('+')}`).join(' ');
 
-test('a single table, natively and in DuckDB', async () => {
+test('columns of a single table have the same flags natively and in DuckDB', async () => {
   const all = 'id:pk+nn+uq name:nn note: _seq:nn _deleted:nn';
   assert.equal(await flags('SELECT * FROM fl.a'), all);
   assert.equal(await flags('SELECT * FROM fl.a WHERE id IN (SELECT x FROM fl.b)'), all);
@@ -30,7 +30,7 @@ test('a single table, natively and in DuckDB', async () => {
     await flags('SELECT name AS n, id, id + 1 AS more FROM fl.a WHERE EXISTS (SELECT 1)'), 'n:nn id:pk+nn+uq more:');
 });
 
-test('joins, groups, and what is no column of a table', async () => {
+test('joins, groups, subqueries and views report only the flags that still apply', async () => {
   assert.equal(await flags('SELECT a.id, b.x, b.y, b.z, note FROM fl.a a JOIN fl.b b ON a.id = b.x'),
     'id:pk+nn+uq x:pk+nn y:pk+nn z: note:');
   assert.equal(await flags('SELECT * FROM fl.b, fl.a'),

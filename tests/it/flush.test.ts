@@ -1,5 +1,5 @@
-// STORAGE FLUSH and STORAGE COMPACT as statements: what they answer and the jobs that they start. What becomes of the
-// rows: cold.test.ts.
+// Tests the responses of STORAGE FLUSH and STORAGE COMPACT, and the jobs that they start. cold.test.ts tests their
+// effect on rows.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -52,7 +52,7 @@ describe('STORAGE FLUSH and COMPACT', { concurrency: false }, () => {
     });
   }
 
-  test('every table of a namespace', async () => {
+  test('STORAGE FLUSH ALL starts a job for every table of a namespace', async () => {
     await root.message(`INSERT INTO f.own VALUES (${next++})`);
     const message = await root.message('STORAGE FLUSH ALL IN NAMESPACE f');
     const ids =

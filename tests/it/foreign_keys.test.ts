@@ -1,5 +1,5 @@
-// Foreign keys beside PostgreSQL, under concurrency, and with everything else that removes or brings rows. What each
-// kind of key does stands in tests/sql/foreign_keys.slt.
+// Tests foreign keys against PostgreSQL, under concurrency, and with the other features that add or remove rows. The
+// behavior of each kind of key is tested in tests/sql/foreign_keys.slt.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { assertSameData, startCluster } from './lib/cluster.js';
@@ -24,7 +24,7 @@ const count = async (from: string, client = root) => Number(await client.value(`
 const job = async (sql: string) => await ended(root, jobOf(await root.message(sql))!);
 const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
 
-// ---- beside PostgreSQL ----
+// ---- comparison with PostgreSQL ----
 
 function randomSchema(r: Random, ns: string): string {
   const action = () => r.pick(['NO ACTION', 'RESTRICT', 'CASCADE', 'CASCADE', 'SET NULL', 'SET DEFAULT']);
@@ -57,7 +57,7 @@ function randomWrite(r: Random, ns: string): string {
   ]);
 }
 
-test('random writes fail, and leave rows, as in PostgreSQL', { skip: Postgres.missing() }, async () => {
+test('random writes give the same errors and rows as in PostgreSQL', { skip: Postgres.missing() }, async () => {
   const r = seeded('foreign keys', 1);
   const postgres = await Postgres.start();
   const pg = await postgres.connect();
@@ -90,7 +90,7 @@ test('random writes fail, and leave rows, as in PostgreSQL', { skip: Postgres.mi
 
 // ---- concurrency ----
 
-test('of a child and the removal of its parent, whichever commits second fails', async () => {
+test('if a child insert races with the removal of its parent, the second commit fails', async () => {
   await root.all(`CREATE TABLE two.p (id INT PRIMARY KEY, u INT UNIQUE, n INT);
     CREATE TABLE two.c (id INT PRIMARY KEY, p INT REFERENCES two.p ON DELETE CASCADE, u INT REFERENCES two.p (u))`);
   const pairs = [
@@ -113,7 +113,7 @@ test('of a child and the removal of its parent, whichever commits second fails',
   await open.all('COMMIT');
 });
 
-test('a key that a transaction adds holds for what others write before its commit', async () => {
+test('a foreign key added in a transaction is validated against concurrent writes', async () => {
   await root.all(`CREATE USER TABLE late.p (id INT PRIMARY KEY); CREATE USER TABLE late.c (id INT PRIMARY KEY, p INT);
     INSERT INTO late.p VALUES (1); INSERT INTO late.c VALUES (1, 1)`);
   const add = 'BEGIN; ALTER TABLE late.c ADD FOREIGN KEY (p) REFERENCES late.p';
@@ -133,7 +133,7 @@ test('a key that a transaction adds holds for what others write before its commi
   await remover.fails('COMMIT', '40001');
 });
 
-test('writers of every kind at once leave no orphan', async () => {
+test('concurrent writes of every kind leave no orphaned rows', async () => {
   await root.all(`CREATE TABLE race.p (id INT PRIMARY KEY, u INT UNIQUE);
     CREATE TABLE race.c (id INT PRIMARY KEY, p INT REFERENCES race.p ON DELETE CASCADE);
     CREATE TABLE race.d (id INT PRIMARY KEY, u INT REFERENCES race.p (u) ON DELETE SET NULL
@@ -174,9 +174,9 @@ test('writers of every kind at once leave no orphan', async () => {
   }));
 });
 
-// ---- other ways of rows ----
+// ---- interaction with other features ----
 
-test('a cascade over many archived rows is told to live queries and topics', async () => {
+test('a cascade over many archived rows notifies live queries and topics', async () => {
   await root.all(`CREATE TABLE big.p (id INT PRIMARY KEY); INSERT INTO big.p VALUES (1), (2);
     CREATE TABLE big.c (id INT PRIMARY KEY, p INT REFERENCES big.p ON DELETE CASCADE);
     INSERT INTO big.c SELECT g, 1 + (g > 5000)::int FROM generate_series(1, 5001) g;
@@ -192,7 +192,7 @@ test('a cascade over many archived rows is told to live queries and topics', asy
   await socket.close();
 });
 
-test('COPY names the line that has no parent', async () => {
+test('COPY reports the line that violates a foreign key', async () => {
   await root.all(`CREATE TABLE cp.p (id INT PRIMARY KEY); INSERT INTO cp.p VALUES (1);
     CREATE TABLE cp.c (id INT PRIMARY KEY, p INT REFERENCES cp.p, up INT REFERENCES cp.c)`);
   const copy = async (text: string) => {
@@ -203,7 +203,7 @@ test('COPY names the line that has no parent', async () => {
   assert.match((await copy('3,1,\n4,9,\n')).error!.message, /line 2: .*"c_p_fkey"/);
 });
 
-test('no key keeps a user from being erased', async () => {
+test('a foreign key does not block the erasure of a user', async () => {
   await server.createUser('leaver');
   await root.all(`CREATE TABLE er.posts (id INT PRIMARY KEY, owner TEXT) WITH (OWNER_COLUMN = 'owner');
     CREATE TABLE er.likes (post INT NOT NULL REFERENCES er.posts ON DELETE RESTRICT);
@@ -215,7 +215,7 @@ test('no key keeps a user from being erased', async () => {
   assert.deepEqual(await root.rows('SELECT post FROM er.quotes ORDER BY 1'), [[2], [null]]);
 });
 
-test('a restore brings keys back, runs no actions and makes no orphans', async () => {
+test('a restore recovers foreign keys, runs no referential actions and creates no orphans', async () => {
   const ann = await server.createUser('ann');
   await root.all(`CREATE USER TABLE bk.p (id INT PRIMARY KEY);
     CREATE USER TABLE bk.c (id INT PRIMARY KEY, p INT REFERENCES bk.p ON DELETE CASCADE)`);
@@ -239,7 +239,7 @@ test('a restore brings keys back, runs no actions and makes no orphans', async (
   assert.equal(await count('bk.c', ann), 0);
 });
 
-test('every server of a cluster has the keys and their effects', async () => {
+test('foreign keys and their actions are replicated to every node of a cluster', async () => {
   const nodes = await startCluster();
   const [a, b, c] = nodes.map((n) => n.root());
   await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'), 30_000);
@@ -257,7 +257,7 @@ test('every server of a cluster has the keys and their effects', async () => {
   await Promise.all(nodes.map((n) => n.stop()));
 });
 
-test("on PostgreSQL's door: READ COMMITTED, and COPY in a transaction", async () => {
+test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for COPY in a transaction', async () => {
   const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
   const [a, b] = [await connect(), await connect()];
   const said = async (wire: Wire, ...what: (string | Buffer)[]) => (await wire.ask(...what)).join('|');

@@ -1,5 +1,5 @@
-// A cluster whose clients need not know who leads: every server takes every request. Its servers reach each other by
-// HTTPS, each behind a proxy; those of cluster.test.ts do without.
+// Tests request forwarding: every node of a cluster accepts every request, so clients need not know the leader. The
+// nodes connect to each other over HTTPS, each behind a TLS proxy. The nodes in cluster.test.ts use plain HTTP.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -28,7 +28,7 @@ function makeCertificate(): { key: string; cert: string } {
   return { key, cert };
 }
 
-/** Takes HTTPS for the server at that port. */
+/** Starts a TLS proxy for the server on `port` and returns the proxy's URL. */
 async function startProxy(port: number, { key, cert }: ReturnType<typeof makeCertificate>): Promise<string> {
   const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (near) => {
     const far = connect(port, '127.0.0.1');
@@ -57,7 +57,7 @@ describe('a follower', { concurrency: false }, () => {
     proxies.forEach((proxy) => proxy.close());
   });
 
-  test('takes writes, short and long, one after the other and many at once', async () => {
+  test('accepts small and large writes, sequentially and concurrently', async () => {
     const long = 'x'.repeat(300_000);
     await root.ok("INSERT INTO f.t VALUES (1, 'a')");
     await root.ok('INSERT INTO f.t VALUES (2, $1)', [long]);
@@ -75,7 +75,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal((await root.fail('INSERT INTO f.t VALUES (1, NULL)')).sqlstate, '23505');
   });
 
-  test('logs in, and a token is good everywhere', async () => {
+  test('accepts logins, and the token is valid on every node', async () => {
     const ann = await follower.createUser('ann');
     for (const node of nodes) {
       const there = new Client(() => node.url, () => ann.token, 'ann');
@@ -84,13 +84,13 @@ describe('a follower', { concurrency: false }, () => {
     await assert.rejects(follower.login('ann', 'Wrong-Password-1'), /401/);
   });
 
-  test('takes a password with the request, from this machine', async () => {
+  test('accepts Basic authentication from a loopback address', async () => {
     await first.createUser('bea');
     const authorization = `Basic ${btoa('bea:Long-Enough-7!')}`;
     assert.equal((await root.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization })).status, 200);
   });
 
-  test('passes on rows for COPY while they come, and messages of topics', async () => {
+  test('forwards a streamed COPY and topic requests', async () => {
     const rows = Array.from({ length: 100_000 }, (_, i) => `${1000 + i}\tcopied\n`).join('');
     const copy = await root.post('/v1/api/copy?sql=COPY%20f.t%20FROM%20STDIN', rows, { 'content-type': 'text/plain' });
     assert.equal(copy.status, 200, await copy.text());
@@ -102,7 +102,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(((await polled.json()) as { messages: unknown[] }).messages.length, 1);
   });
 
-  test('passes on files while they come', async () => {
+  test('forwards a streamed file upload', async () => {
     const store = await startS3();
     await root.ok(`CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
       `CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`);
@@ -117,7 +117,7 @@ describe('a follower', { concurrency: false }, () => {
     await store.stop();
   });
 
-  test('runs a transaction that stays open', async () => {
+  test('runs a transaction over several requests', async () => {
     const begun = await root.post('/v1/api/sql', { sql: 'BEGIN', keep_transaction: true });
     const { transaction_id } = (await begun.json()) as { transaction_id: string };
     const write = { sql: "INSERT INTO f.t VALUES (-1, 'kept')", keep_transaction: true, transaction_id };
@@ -127,7 +127,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(await root.value('SELECT v FROM f.t WHERE id = -1'), 'kept');
   });
 
-  test('does nothing that the audit log would miss', async () => {
+  test('records EXECUTE AS USER in the audit log', async () => {
     await root.ok("CREATE TABLE f.own (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     await first.createUser('mia');
     await root.ok("EXECUTE AS USER 'mia' (INSERT INTO f.own VALUES (1))");
@@ -144,7 +144,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.doesNotMatch(follower.log(), /not recorded|recorded here/);
   });
 
-  test('says at /health what it is', async () => {
+  test('reports its role at the health endpoints', async () => {
     const ask = async (node: Server, what: string) => {
       const reply = await fetch(`${node.url}/health/${what}`);
       return [reply.status, ((await reply.json()) as { status: string }).status];
@@ -162,7 +162,7 @@ describe('a follower', { concurrency: false }, () => {
     }
   });
 
-  test('lets nobody but members speak for a client', async () => {
+  test('rejects a forged forwarding header', async () => {
     const claim = `${Math.floor(Date.now() / 1000)} -lr 127.0.0.1 ${'0'.repeat(64)}`;
     const reply = await fetch(`${first.url}/v1/api/sql`, {
       method: 'POST',
@@ -172,7 +172,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(reply.status, 403);
   });
 
-  test('finds the next leader, and does what has a key once', { timeout: 60_000 }, async () => {
+  test('finds the new leader and applies each idempotent write once', { timeout: 60_000 }, async () => {
     let done = 0;
     const write = async (id: number) => {
       const reply = await root.post('/v1/api/sql', { sql: `INSERT INTO f.t VALUES (${id}, 'keyed')` },
@@ -189,7 +189,7 @@ describe('a follower', { concurrency: false }, () => {
     const open = await Promise.all([1, 2].map(async () => ((await (await root.post('/v1/api/sql',
       { sql: 'BEGIN', keep_transaction: true })).json()) as { transaction_id: string }).transaction_id));
     await first.kill();
-    for (const transaction_id of open) { // the first may be told by this server, the others by the next leader
+    for (const transaction_id of open) { // The first error may come from this node, and later ones from the new leader.
       const lost = await root.post('/v1/api/sql',
         { sql: "INSERT INTO f.t VALUES (-7, 'lost')", keep_transaction: true, transaction_id });
       const { error } = (await lost.json()) as { error: { sqlstate: string; retryable: boolean; message: string } };
@@ -200,7 +200,7 @@ describe('a follower', { concurrency: false }, () => {
     await first.start();
   });
 
-  test('says how things are without a majority', { timeout: 60_000 }, async () => {
+  test('reports its status when the quorum is lost', { timeout: 60_000 }, async () => {
     await Promise.all(nodes.filter((n) => n !== follower).map((n) => n.kill()));
     for (const path of ['/health', '/v1/api/cluster/health']) {
       await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503), 30_000);
@@ -213,7 +213,7 @@ describe('a follower', { concurrency: false }, () => {
   });
 });
 
-test('what root may do is not passed on to another machine in clear', async () => {
+test('a request with the local root token is not forwarded unencrypted to another machine', async () => {
   const servers = await startCluster({}, async () => 'http://192.0.2.1:8080');
   const first = await findLeader(servers);
   const refused = await servers.find((n) => n !== first)!.root().sql('CREATE NAMESPACE n');

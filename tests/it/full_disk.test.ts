@@ -1,6 +1,6 @@
-// A disk that is full, on a small tmpfs: what is refused says so and has left nothing, reads and live queries go on,
-// and writes too as soon as there is room, without a restart. Through all of it, and kill -9, nothing acknowledged is
-// lost.
+// Tests a full disk, using a small tmpfs. A rejected write reports DISK_FULL and changes nothing. Reads and live
+// queries keep working, and writes resume without a restart as soon as there is space. No acknowledged write is lost,
+// even after kill -9.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { closeSync, existsSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
@@ -20,7 +20,7 @@ let disk: string;
 
 const free = (): number => statfsSync(disk).bavail * statfsSync(disk).bsize;
 
-/** Somebody else's file, which leaves so much. */
+/** Fills the disk with an unrelated file until at most `left` bytes are free. */
 function fill(left = 0): void {
   const file = openSync(join(disk, 'other'), 'a');
   const piece = Buffer.alloc(mib);
@@ -49,7 +49,7 @@ afterEach(() => server.stop());
 
 const row = (id: number, bytes: number): string => `(${id}, '\\x${randomBytes(bytes).toString('hex')}')`;
 
-/** Merging its files takes a small disk's last room for a moment; what is refused then succeeds soon after. */
+/** Runs a statement, retrying until it succeeds. A compaction can briefly use the last free space of a small disk. */
 const soon = (sql: string): Promise<unknown> => eventually(() => root.ok(sql), 20_000);
 
 async function isRefused(sql: string): Promise<void> {
@@ -67,7 +67,7 @@ async function isWritable(expected: boolean): Promise<void> {
   assert.equal((await scrape(server.url)).get('writable'), expected ? 1 : 0);
 }
 
-test('somebody else fills the disk, and makes room again', { skip }, async () => {
+test('writes fail while another process fills the disk, and resume when space is freed', { skip }, async () => {
   await server.createUser('uma');
   await root.ok('CREATE TOPIC d.news');
   await root.ok("INSERT INTO d.t VALUES (1, 'x')");
@@ -94,7 +94,7 @@ test('somebody else fills the disk, and makes room again', { skip }, async () =>
   await root.ok('DROP TOPIC d.news');
   await socket.close();
 
-  // A start needs room, which the server has set aside.
+  // Startup needs disk space, which the server has reserved.
   await eventually(() => assert.ok(existsSync(join(disk, 'data/rocksdb.reserve'))));
   for (const end of [() => server.stop(), () => server.kill()]) {
     fill();
@@ -110,7 +110,7 @@ test('somebody else fills the disk, and makes room again', { skip }, async () =>
   await root.ok("INSERT INTO d.t VALUES (3, 'z')");
 });
 
-test('its own rows fill the disk: what is left is for those who remove some', { skip }, async () => {
+test("DELETE and DROP TABLE still work when the server's own rows fill the disk", { skip }, async () => {
   let rows = 0;
   const more = (): Promise<Reply> => root.sql(`INSERT INTO d.t VALUES ${row(rows, 200_000)}`);
   let reply = await more();
@@ -126,7 +126,7 @@ test('its own rows fill the disk: what is left is for those who remove some', { 
   await soon('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
 });
 
-test('uploads leave room for rows', { skip }, async () => {
+test('uploads leave free space for rows', { skip }, async () => {
   await root.ok('CREATE TABLE d.files (id BIGINT PRIMARY KEY, f FILE, g FILE)');
   let least = free();
   const looking = setInterval(() => (least = Math.min(least, free())), 1);
@@ -134,29 +134,30 @@ test('uploads leave room for rows', { skip }, async () => {
   const reply = await upload(root, "INSERT INTO d.files VALUES (1, FILE('a'), FILE('b'))", large);
   clearInterval(looking);
   assert.equal(reply.error!.code, 'DISK_FULL');
-  assert.ok(least > 3 * mib, `${least / mib} MiB`); // uploads stop at 12; the store may write meanwhile
+  // Uploads stop at 12 MiB of free space, but the store may write in the meantime.
+  assert.ok(least > 3 * mib, `${least / mib} MiB`);
   await root.ok('DROP TABLE d.files');
 });
 
-test('a large statement is there as a whole or not at all when the disk fills meanwhile', { skip }, async () => {
+test('a large statement is atomic when the disk fills while it runs', { skip }, async () => {
   const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
-  const rows = 15_000; // enough for files of its own
+  const rows = 15_000; // enough rows to be written as separate bulk files
   let there = 0;
   for (let i = 0; i < scaled(3); i++) {
     await soon('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
     const reply = root.sql(`INSERT INTO d.many SELECT i, ${text} FROM generate_series(1, ${rows}) AS g(i)`);
-    await sleep(random.range(0, 300)); // in the middle of it, mostly
+    await sleep(random.range(0, 300)); // usually fills the disk during the statement
     fill(random.pick([0, mib, 6 * mib]));
     const { status, error } = await reply;
     there = Number(await root.value('SELECT count(*) FROM d.many'));
     assert.deepEqual([there, error?.code], status === 'success' ? [rows, undefined] : [0, 'DISK_FULL']);
     makeRoom();
-    await soon('DROP TABLE d.many'); // deleted rows would be remembered, and fill this small disk
+    await soon('DROP TABLE d.many'); // DELETE would leave tombstones that fill this small disk
   }
   await eventually(() => assert.deepEqual(readdirSync(join(disk, 'data/rocksdb/bulk')), []));
 });
 
-/** Inserts rows until it is told to stop or the server is gone. */
+/** Inserts rows until `stopped` is set or the server is killed. */
 class Writer {
   readonly acked = new Set<number>();
   readonly refused = new Set<number>();
@@ -175,7 +176,7 @@ class Writer {
   }
 }
 
-test('writers, a disk that fills and empties, and kill -9', { skip, timeout: 300_000 }, async () => {
+test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_000 }, async () => {
   for (let round = 0; round < scaled(2); round++) {
     const writers = [0, 1, 2, 3].map((w) => new Writer((round * 4 + w) * 1_000_000));
     const all = Promise.all(writers.map((w) => w.run()));
@@ -183,7 +184,7 @@ test('writers, a disk that fills and empties, and kill -9', { skip, timeout: 300
       const before = writers.map((w) => w.refused.size);
       const left = random.pick([0, 0, mib, 6 * mib]);
       await eventually(() => {
-        fill(left); // again: the store gives room back when it has merged files
+        fill(left); // repeated, because compactions free space
         assert.ok(writers.every((w, k) => w.refused.size > before[k]! + 3), 'writes go on although the disk is full');
       });
       const acked = writers.map((w) => w.acked.size);
@@ -195,7 +196,7 @@ test('writers, a disk that fills and empties, and kill -9', { skip, timeout: 300
     }
     await server.kill();
     await all;
-    fill(12 * mib); // enough to start, and not to write
+    fill(12 * mib); // enough space to start, but not to write
     await server.start();
     const there = new Set((await root.rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
     for (const w of writers) {

@@ -1,5 +1,5 @@
-// Groups, DISTINCT and windows in the native executor. Their answers are PostgreSQL's, whether an index gives all
-// of the order, a part of it or none; and under a LIMIT an index spares them reading all rows.
+// Tests GROUP BY, DISTINCT and window functions in the native executor. Results must match PostgreSQL's whether an
+// index provides all, part or none of the sort order. With a LIMIT, an index must avoid a full scan.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres } from './lib/pg.js';
@@ -29,7 +29,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-// Statements whose rows have one order only.
+// Generates random statements whose results have a deterministic order.
 class Statements {
   constructor(private readonly r: Random) {}
   private some(items: string[], most: number): string[] {
@@ -102,7 +102,7 @@ class Statements {
   }
 }
 
-test('answers are those of PostgreSQL', { skip: missing }, async (t) => {
+test('random GROUP BY, DISTINCT and window queries match PostgreSQL', { skip: missing }, async (t) => {
   const postgres = await Postgres.start();
   t.after(() => postgres.stop());
   const there = await Wire.connect(postgres.socket, { user: 'postgres' });
@@ -111,7 +111,7 @@ test('answers are those of PostgreSQL', { skip: missing }, async (t) => {
   }
   const r = seeded('groups');
   const s = new Statements(r);
-  const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', ''); // in JSON
+  const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', ''); // spacing in JSON values differs
   for (let i = 0; i < scaled(200); i++) {
     const sql = s[r.pick(['groups', 'groups', 'oneGroup', 'distinct', 'distinctOn', 'windows', 'windows'] as const)]();
     const [ours, theirs] = await Promise.all([here.rows(sql), there.rows(sql)]);
@@ -120,7 +120,7 @@ test('answers are those of PostgreSQL', { skip: missing }, async (t) => {
   }
 });
 
-test('a LIMIT ends the scan where an index gives the order', async () => {
+test('a LIMIT stops the scan early if an index provides the order', async () => {
   for (const sql of [
     'SELECT a, count(*) FROM t GROUP BY a ORDER BY a DESC LIMIT 2',
     'SELECT a, b, max(s) FROM t GROUP BY a, b LIMIT 5',

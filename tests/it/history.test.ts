@@ -1,5 +1,6 @@
-// HISTORY, system.changes and AS OF: every way to write leaves one change, whose moment reads back exactly; history
-// goes with its time, its table and its user.
+// Tests HISTORY, system.changes and AS OF. Every kind of write records one change, and AS OF its timestamp returns
+// exactly the state after it. History is removed when it expires, when its table is dropped and when its user is
+// erased.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -35,7 +36,9 @@ async function assertTooOld(who: Client, sql: string, moment: unknown): Promise<
   assert.equal((await who.fail(`${sql} AS OF $1`, undefined, /snapshot too old/, [moment])).sqlstate, '72000');
 }
 
-/** The answers of some queries after each change, to be asked for again. */
+/**
+ * Records the results of some queries after each change, for later comparison with the same queries AS OF that time.
+ */
 class Moments {
   private readonly noted: { moment: unknown; answers: unknown[][][] }[] = [];
   constructor(private readonly queries: string[]) {}
@@ -66,7 +69,7 @@ describe('history', { concurrency: false }, () => {
     assert.match(check(server.dataDir), /all is well/);
   });
 
-  test('every way to write is one change, whose moment reads back', async () => {
+  test('every kind of write records one change that AS OF can read', async () => {
     await root.all(`CREATE TABLE h.lists (id INT PRIMARY KEY) WITH (TYPE = 'USER');
       CREATE TABLE h.items (id INT PRIMARY KEY, list INT REFERENCES h.lists ON DELETE CASCADE, text TEXT)
         WITH (TYPE = 'USER', HISTORY = '1 day');
@@ -104,7 +107,7 @@ describe('history', { concurrency: false }, () => {
     await writes('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 6000) g', [5993, 0, 0]);
     await writes('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 5994, 0]);
     await flush(root, 'h.bare');
-    await writes('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, by its key alone
+    await writes('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, needs only the key
     await writes('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
     const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
       { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
@@ -124,7 +127,7 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual(asAnn, []);
   });
 
-  test('a change has its reason, and keeps its number when the request is sent again', async () => {
+  test('a change records its reason and keeps its id when the request is retried', async () => {
     const body = { sql: 'INSERT INTO h.bare VALUES (20000, 1)', reason: 'to count' };
     const send = async () => await (await ann.post('/v1/api/sql', body, { 'idempotency-key': 'k' })).json() as object;
     const id = changeOf(await send());
@@ -140,7 +143,7 @@ describe('history', { concurrency: false }, () => {
     assert.ok(files.some(([name, text]) => name.includes('changes') && text.includes('to count')));
   });
 
-  test("today's policies guard the past, and a transaction is seen whole in both scopes", async () => {
+  test('current policies apply to AS OF, and a transaction is atomic across USER and SHARED tables', async () => {
     await root.all(`CREATE TABLE h.members (who TEXT PRIMARY KEY);
       CREATE TABLE h.posts (id INT PRIMARY KEY, author TEXT, text TEXT, file FILE)
         WITH (HISTORY = '1 day', OWNER_COLUMN = 'author');
@@ -170,7 +173,7 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual([await ann.value(shared), await bob.value(shared), await root.value(shared)], [2, 0, 2]);
   });
 
-  test('an erased user leaves no version and no name in SHARED tables', async () => {
+  test('an erasure removes the row versions and the name of the user from SHARED history', async () => {
     const moments = new Moments(["SELECT id, text FROM h.posts WHERE author = 'bob' AND id <> 4 ORDER BY id"]);
     await root.ok("INSERT INTO h.posts VALUES (3, NULL, 'hers later'), (4, 'bob', 'given'), (5, 'bob', 'his')");
     const first = await lastMoment(root);
@@ -185,7 +188,7 @@ describe('history', { concurrency: false }, () => {
     await moments.compare(root);
   });
 
-  test('the past has the columns of today, and begins anew where it cannot have them', async () => {
+  test('AS OF uses the current columns, and an incompatible schema change restarts the history', async () => {
     await root.all(`CREATE TABLE h.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (HISTORY = '36 hours');
       INSERT INTO h.t VALUES (1, 1, NULL)`);
     assert.match(String((await root.rows('SHOW CREATE TABLE h.t'))[0]!.at(-1)), /HISTORY = '36 hours'/);
@@ -207,7 +210,7 @@ describe('history', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT count(*)::INT FROM system.changes WHERE tables IN ('', 'h.t')"), 0);
   });
 
-  test('a rewrite that is rolled back to a savepoint leaves the history whole', async () => {
+  test('a table rewrite that is rolled back to a savepoint leaves the history intact', async () => {
     await root.all("CREATE TABLE h.kept (id INT) WITH (HISTORY = '1 day'); INSERT INTO h.kept VALUES (1)");
     const first = await lastMoment(root);
     await root.all(`BEGIN; INSERT INTO h.kept VALUES (2); SAVEPOINT s;
@@ -216,7 +219,7 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual(await lastCounts(root), [2, 0, 0]);
   });
 
-  test('a transaction that wrote before history began does not slip past it', async () => {
+  test('a transaction that wrote before HISTORY was enabled fails at commit', async () => {
     await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
     const open = await Open.begin(bob);
     await open.all('INSERT INTO h.late VALUES (1)');
@@ -224,7 +227,7 @@ describe('history', { concurrency: false }, () => {
     await open.fails('COMMIT', '40001');
   });
 
-  test("PostgreSQL's clients prepare it, with the moment as a parameter", async () => {
+  test('AS OF accepts a parameter in a prepared statement over the PostgreSQL protocol', async () => {
     const wire = await Wire.connect(server, { user: 'bob' });
     const moment = String(await lastMoment(bob));
     await wire.ask('BEGIN; UPDATE h.bare SET n = 5 WHERE id = 7');
@@ -237,7 +240,7 @@ describe('history', { concurrency: false }, () => {
     wire.close();
   });
 
-  test('a unique index says nothing of the time before it', async () => {
+  test('AS OF does not assume uniqueness before a unique index was created', async () => {
     await root.all(`CREATE TABLE h.u (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day');
       INSERT INTO h.u VALUES (1, 1), (2, 1)`);
     const first = await lastMoment(root);
@@ -248,7 +251,7 @@ describe('history', { concurrency: false }, () => {
     }
   });
 
-  test('searches find the words and vectors of then', async () => {
+  test('text and vector searches with AS OF use the earlier values', async () => {
     await root.all(`CREATE TABLE h.s (id INT PRIMARY KEY, text TEXT, v EMBEDDING(2)) WITH (HISTORY = '1 day');
       CREATE INDEX ON h.s USING text (text); CREATE INDEX ON h.s USING hnsw (v vector_l2_ops);
       INSERT INTO h.s VALUES (1, 'red apples', '[0,1]'), (2, 'green pears', '[5,5]')`);
@@ -265,18 +268,18 @@ describe('history', { concurrency: false }, () => {
     await runJob(root, "BACKUP DATABASE TO 'b'");
     await bob.ok('UPDATE h.bare SET n = -2 WHERE TRUE');
     const second = await lastMoment(bob);
-    await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'"); // in place: a change like any other
+    await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'"); // in place, so recorded as an ordinary change
     assert.deepEqual(await bob.rows('SELECT n FROM h.bare AS OF $1', [second]), [[-2]]);
     await runJob(root, "RESTORE TABLE h.bare FROM 'b' INTO h.again");
     await assertTooOld(bob, 'SELECT * FROM h.again', first);
-    // A large commit takes its ids up to two seconds ahead. After a restart, history can begin that late.
+    // A large commit allocates ids up to two seconds ahead, so after a restart the history can start that much later.
     await eventually(() => bob.rows("SELECT n FROM h.again AS OF '0 seconds ago'"));
     const [, old] = await bob.all("DELETE FROM h.again WHERE TRUE; SELECT n FROM h.again AS OF '0 seconds ago'");
     assert.deepEqual(old!.rows, [[-1]]);
   });
 });
 
-test('time passes, and jumps back', async () => {
+test('history expires over time and stays correct when the clock jumps back', async () => {
   const clock = movedClock();
   const server = await Server.start({ env: clock.env });
   const root = server.root();
@@ -284,7 +287,7 @@ test('time passes, and jumps back', async () => {
     await server.stop();
     assert.match(check(server.dataDir), /all is well/);
     clock.set(hours);
-    await server.start(); // it sweeps
+    await server.start(); // startup sweeps expired history
   };
   await root.all(`CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT, file FILE)
     WITH (TYPE = 'USER', HISTORY = '10 hours', DELETED_RETENTION_HOURS = 1);
@@ -308,7 +311,7 @@ test('time passes, and jumps back', async () => {
   await eventually(() => assert.equal(countFiles(server), 0));
   assert.equal(await countChanges(root), 1);
   await change();
-  await restartAt(0); // what was swept does not look like a time without changes
+  await restartAt(0); // swept history must not look like a period without changes
   await assertTooOld(root, 'SELECT * FROM h.t', first);
   await change();
   await change();
@@ -331,7 +334,8 @@ test("an agent's changes are kept in every table, for a week", async () => {
   const { change_id } =
     await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
   await root.all('INSERT INTO h.short VALUES (3); INSERT INTO h.plain VALUES (3)');
-  // A file that no row names goes in the sweep after that of history.
+  // Advances the clock and waits for the history sweep. The removal of an unreferenced file shows that the sweep has
+  // finished, because files are swept after history.
   const sweepAt = async (hours: number) => {
     await uploaded(root, "INSERT INTO h.sign VALUES (FILE('x'))", { x: 'x' });
     await root.ok('DELETE FROM h.sign WHERE TRUE');
@@ -346,13 +350,13 @@ test("an agent's changes are kept in every table, for a week", async () => {
     [[change_id, agent.id, 'assistant', 'why', 'h.plain, h.short']]);
   assert.equal((await root.rows('SHOW CHANGE $1', [change_id])).length, 2);
   await sweepAt(8 * 24);
-  await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // brings nothing back
+  await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // does not recover expired history
   assert.equal(await countChanges(root), 0);
   await assertTooOld(root, 'SELECT * FROM h.short', first);
   await server.stop();
 });
 
-test('every server of a cluster reads the same past, under every leader', async () => {
+test('every node of a cluster returns the same history, across leader changes', async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   const other = nodes.find((node) => node !== leader)!;

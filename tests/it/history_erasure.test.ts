@@ -27,7 +27,7 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
     INSERT INTO pages VALUES (1, 'secret draft'), (2, 'open draft');
     UPDATE pages SET body = replace(body, 'draft', 'text') WHERE TRUE;
     INSERT INTO replies VALUES (1, 1, 'secret quote'); UPDATE replies SET body = 'edited' WHERE TRUE`);
-  // A table without HISTORY keeps the changes of agents, with gaps where a person has written.
+  // A table without HISTORY still records the changes of agents, with gaps where a user wrote directly.
   const agent = await Agent.create(bob, 'bot', "SCOPE = 'read, write:shared'");
   await agent.write("INSERT INTO likes VALUES (1, 1, 'secret')");
   await ann.ok("UPDATE likes SET body = 'secret too' WHERE id = 1");

@@ -1,9 +1,9 @@
-// Random histories against a model that keeps everything (lib/historymodel.ts). In each, a person and two agents write
-// a few rows of five tables, undo single changes and all of a token, and look at the past. Users work side by side.
-// Rows are archived and compacted meanwhile; between two rounds, in the middle of the histories, a server stops or is
-// killed. Subscribers keep copies, and some of them are away for a round.
+// Checks random histories against a model that keeps every version (lib/historymodel.ts). In each history, a user and
+// two agents write a few rows in five tables, undo single changes and all changes of a token, and run AS OF queries.
+// Users run concurrently while rows are archived and compacted. Between rounds, with histories in progress, a server is
+// stopped or killed. Subscribers maintain copies of the tables, and some of them stay disconnected for a round.
 //
-// KL_IT_SCALE=700 is the full size; KL_IT_NODES=3 runs it on a cluster, through all of its servers.
+// KL_IT_SCALE=700 runs the full size. KL_IT_NODES=3 runs on a cluster and sends requests to all of its nodes.
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { after, test } from 'node:test';
@@ -19,8 +19,8 @@ import type { Server } from './lib/server.js';
 const HISTORIES = scaled(80);
 const USERS = HISTORIES > 2000 ? 32 : 8;
 const ROUNDS = Math.min(20, 4 + Math.floor(HISTORIES / 5000));
-const STEPS = 12; // of one history
-const JOB_MS = 240_000; // jobs get the processor time that the users leave
+const STEPS = 12; // number of steps in one history
+const JOB_MS = 240_000; // long, because jobs get only the CPU time that the users leave
 const TOKENS = ['first', 'second'];
 
 const counts: Record<string, number> = {};
@@ -29,7 +29,7 @@ let nodes: Server[];
 let histories = 0;
 let hasFailed = false;
 
-// Several times as quick as fetch(), which would be most of the time.
+// Requests use node:http, which is several times faster than fetch(). fetch() would dominate the run time.
 let sockets = new http.Agent({ keepAlive: true });
 function post<T>(url: string, bearer: string, body: object, more: Record<string, string> = {}): Promise<T> {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${bearer}`, ...more };
@@ -41,14 +41,14 @@ function post<T>(url: string, bearer: string, body: object, more: Record<string,
 
 interface Answer {
   error?: string;
-  id?: string; // of its change
+  id?: string; // id of the change that the request recorded
   results: Pick<Result, 'rows'>[];
 }
 interface Moment {
   at: string;
   h: number;
   state: State;
-  changes: number; // before it
+  changes: number; // number of changes before this snapshot
 }
 
 class User {
@@ -83,7 +83,7 @@ class User {
       kind < 6 ? this.undoOne() : kind < 8 ? this.undoAll() : kind < 9 ? this.lookBack() : this.compare(this.h));
   }
 
-  /** Mostly one of the last ones. */
+  /** Picks a random item, almost always one of the `last` newest. */
   private recent<T>(list: T[], last: number): T {
     return list.at(-1 - this.random.int(this.random.chance(0.01) ? list.length : Math.min(list.length, last)))!;
   }
@@ -133,7 +133,7 @@ class User {
       }
     }
     let answer: Answer;
-    do { // a transaction with savepoints does not begin again by itself, when rows are archived under it
+    do { // The server does not retry a transaction with savepoints if its rows are archived concurrently.
       answer = await (by !== '' ? this.agent(by, texts) :
         this.sql(texts.length > 1 ? `BEGIN; ${texts.join('; ')}; COMMIT` : texts[0]));
     } while (answer.error?.includes('could not serialize access'));
@@ -176,7 +176,7 @@ class User {
     return results.slice(of.length);
   }
 
-  /** The rows of a history as they are now, which becomes a moment to look back to. */
+  /** Compares the current rows of history `h` with the model, and records them as a snapshot for later AS OF checks. */
   private async compare(h: number): Promise<void> {
     const state = this.model.state(h);
     const [[[at]]] = await this.assertRows(h, state, tables, '', 'SELECT CAST(now() AS TEXT)');
@@ -200,7 +200,7 @@ class User {
   }
 }
 
-/** One server after the other, the leader too. */
+/** Kills or stops one node and restarts it. Successive rounds pick each node in turn, including the leader. */
 async function interrupt(round: number): Promise<void> {
   const node = nodes[round % nodes.length];
   sockets.destroy();
@@ -219,7 +219,7 @@ async function stopAll(): Promise<void> {
 }
 after(stopAll);
 
-test(`${HISTORIES} random histories`, async () => {
+test(`${HISTORIES} random histories match the model`, async () => {
   const random = seeded('history_model', 34);
   nodes = await startOneOrThree();
   const root = nodes[0].root();

@@ -1,4 +1,4 @@
-// Short statements whose text is hard to scan, or whose expressions do far more work than their length suggests.
+// Tests statements whose text is hard to scan, or whose expressions do far more work than their length suggests.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -22,7 +22,7 @@ async function assertRejected(sql: string, message: RegExp): Promise<void> {
 describe('scanning', () => {
   const deep = '+1'.repeat(200_000);
 
-  test('a deep expression cannot hide after a quote', async () => {
+  test('tricky quoting does not bypass the limit on expression depth', async () => {
     const tag = `$${'a'.repeat(300)}$`;
     await assertRejected(`SELECT E'a'\n'\\''${deep}--'\n, 1`, /nested too deeply/);
     await assertRejected(`SELECT ${tag}'${tag}${deep}--'\n, 1`, /syntax error/);
@@ -45,8 +45,9 @@ describe('scanning', () => {
   });
 });
 
-// A write to a STREAM table cannot leave the writer, so it fails exactly if its expressions use up the writer's budget.
-describe('the budget of the writer counts', () => {
+// A write to a STREAM table always runs on the writer thread, so it fails exactly if its expressions exhaust the
+// writer's budget.
+describe("the writer's budget counts the work of", () => {
   const times = (n: number, item: string, separator: string) => Array(n).fill(item).join(separator);
   const expressions = {
     casts: times(100, 'b::JSONB IS NULL', ' OR '),

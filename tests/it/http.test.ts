@@ -1,4 +1,4 @@
-// The HTTP surface: envelopes, error codes, parameters, batches, authentication, roles.
+// Tests the HTTP API: response format, error codes, parameters, batches, authentication and roles.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { request } from 'node:http';
@@ -73,7 +73,7 @@ function isError(r: { status: number; json: any; text: string }, http: number, c
   }
 }
 
-describe('envelope', () => {
+describe('response format', () => {
   test('rows', async () => {
     const r = await sqlRaw(JSON.stringify({ sql: "SELECT 1 AS one, 'x' AS t, NULL AS n, true AS b, 1.5 AS d" }));
     assert.equal(r.status, 200);
@@ -92,7 +92,7 @@ describe('envelope', () => {
     assert.equal('message' in result, false);
     assert.equal('flags' in result.schema[0], false);
   });
-  test('no rows still carries schema and rows', async () => {
+  test('an empty result still has a schema and rows', async () => {
     const r = await root.ok('SELECT * FROM n.u');
     assert.deepEqual(r.rows, []);
     assert.equal(r.row_count, 0);
@@ -110,7 +110,7 @@ describe('envelope', () => {
     assert.equal(await root.message("UPDATE n.u SET t = 'c' WHERE id = 100"), 'Updated 0 row(s)');
     assert.equal(await root.message('DELETE FROM n.u WHERE id IN (100, 101, 102)'), 'Deleted 2 row(s)');
   });
-  test('request id', async () => {
+  test('X-Request-Id is echoed, or generated if it is missing or too long', async () => {
     const r = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }), { 'x-request-id': 'abc-123' });
     assert.equal(r.headers.get('x-request-id'), 'abc-123');
     const made = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }));
@@ -118,7 +118,7 @@ describe('envelope', () => {
     const hostile = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }), { 'x-request-id': 'x'.repeat(3000) });
     assert.notEqual(hostile.headers.get('x-request-id')?.length, 3000);
   });
-  test('positions point into the request', async () => {
+  test('an error position is an offset in the whole request', async () => {
     const sql = 'SELECT 1;\nSELECT nope FROM n.u';
     const e = await root.fail(sql, undefined, /nope/);
     if (e.position !== undefined) {
@@ -130,7 +130,7 @@ describe('envelope', () => {
 });
 
 describe('errors of /v1/api/sql', () => {
-  test('bad input', async () => {
+  test('a malformed body returns INVALID_INPUT', async () => {
     isError(await sqlRaw('{"sql": "SELECT 1"'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
     isError(await sqlRaw(''), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
     isError(await sqlRaw('[]'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
@@ -186,13 +186,13 @@ describe('errors of /v1/api/sql', () => {
     await root.fail('CREATE NAMESPACE n', 'SQL_EXECUTION_ERROR', /already exists/);
     await root.fail('DROP NAMESPACE none', 'SQL_EXECUTION_ERROR', /not found/);
   });
-  test('details only for admins', async () => {
+  test('only administrators get error details', async () => {
     const admin = await root.fail('SELECT * FROM n.nope');
     assert.match(admin.details!, /SELECT \* FROM n\.nope/);
     const plain = await user.fail('SELECT * FROM n.nope');
     assert.equal(plain.details, undefined);
   });
-  test('body limit', async () => {
+  test('a body over the size limit returns 413', async () => {
     const small = await Server.start({ config: { 'rate_limit.request_body_limit_bytes': 4096 } });
     try {
       const reply = await small.root().post('/v1/api/sql', { sql: `SELECT '${'x'.repeat(8000)}'` });
@@ -205,7 +205,7 @@ describe('errors of /v1/api/sql', () => {
       await small.stop();
     }
   });
-  test('the result limit says so', async () => {
+  test('a result over the size limit returns an error that names the limit', async () => {
     const small = await Server.start({ config: { 'limits.max_result_bytes': 65536 } });
     try {
       const r = small.root();
@@ -215,7 +215,7 @@ describe('errors of /v1/api/sql', () => {
       await small.stop();
     }
   });
-  test('query rate', async () => {
+  test('queries over the rate limit return 429', async () => {
     const slow = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 5 } });
     try {
       const r = slow.root();
@@ -257,7 +257,7 @@ describe('parameters', () => {
     assert.equal(await root.message('UPDATE n.p SET t = $2 WHERE id = $1', [43, 'x']), 'Updated 1 row(s)');
     assert.equal(await root.message('DELETE FROM n.p WHERE id = $1', [43]), 'Deleted 1 row(s)');
   });
-  test('limits and errors', async () => {
+  test('missing, too many and oversized parameters are rejected', async () => {
     await root.fail('SELECT $1', 'INVALID_PARAMETER', undefined, []);
     await root.fail('SELECT $2', 'INVALID_PARAMETER', undefined, [1]);
     await root.fail('SELECT 1', 'INVALID_PARAMETER',
@@ -266,7 +266,7 @@ describe('parameters', () => {
     await root.fail('SELECT $1', 'INVALID_PARAMETER', /Parameter size exceeded/, ['x'.repeat(524289)]);
     await root.ok('SELECT $1', ['x'.repeat(524288)]);
   });
-  test('text is never SQL', async () => {
+  test('a string parameter is never parsed as SQL', async () => {
     const nasty = `'); DROP TABLE n.p; --`;
     assert.equal(await root.value('SELECT $1', [nasty]), nasty);
     await root.ok('SELECT * FROM n.p');
@@ -274,33 +274,33 @@ describe('parameters', () => {
 });
 
 describe('several statements', () => {
-  test('one result each, in order', async () => {
+  test('each statement returns one result, in order', async () => {
     const results = await root.all(
       "INSERT INTO n.u VALUES (1, 'a'); SELECT t FROM n.u WHERE id = 1; UPDATE n.u SET t = 'b' WHERE id = 1; " +
       "UPDATE n.u SET t = 'b' WHERE id = 9; DELETE FROM n.u WHERE id = 1;");
     assert.deepEqual(results.map((r) => r.message ?? r.rows),
       ['Inserted 1 row(s)', [['a']], 'Updated 1 row(s)', 'Updated 0 row(s)', 'Deleted 1 row(s)']);
   });
-  test('nothing runs when one does not parse or is not allowed', async () => {
+  test('nothing runs if one statement has a syntax error or is not permitted', async () => {
     await root.fail("INSERT INTO n.u VALUES (2, 'a'); SELEC 1", ['INVALID_SQL', 'BATCH_PARSE_ERROR']);
     await user.fail("INSERT INTO n.u VALUES (2, 'a'); DROP NAMESPACE n", 'PERMISSION_DENIED');
     assert.equal(await root.value('SELECT COUNT(*) FROM n.u'), '0');
     assert.equal(await user.value('SELECT COUNT(*) FROM n.u'), '0');
   });
-  test('the failing statement is named, what ran before stays', async () => {
+  test('the error names the failing statement, and earlier statements stay committed', async () => {
     await root.fail("INSERT INTO n.u VALUES (3, 'a'); INSERT INTO n.u VALUES (3, 'b'); INSERT INTO n.u VALUES (4, 'c')",
       'SQL_EXECUTION_ERROR', /^Statement 2 failed: /);
     assert.deepEqual(await root.rows('SELECT id, t FROM n.u'), [['3', 'a']]);
     await root.message('DELETE FROM n.u WHERE TRUE');
   });
-  test('a table made in the batch can be used in it', async () => {
+  test('a table that a batch creates can be used later in the batch', async () => {
     const results =
       await root.all("CREATE TABLE n.fresh (id INT PRIMARY KEY) WITH (TYPE='USER'); INSERT INTO n.fresh VALUES (1); " +
         "SELECT * FROM n.fresh; DROP TABLE n.fresh");
     assert.equal(results.length, 4);
     assert.equal(results[2].row_count, 1);
   });
-  test('USE and namespace_id', async () => {
+  test('USE and namespace_id set the default namespace', async () => {
     for (const use of ['USE n', 'USE NAMESPACE n', 'SET NAMESPACE n']) {
       const results = await root.all(`${use}; SELECT COUNT(*) FROM u`);
       assert.equal(results[0].message, "Namespace switched to 'n'");
@@ -310,7 +310,7 @@ describe('several statements', () => {
     await root.fail('USE none', undefined, /Namespace 'none' does not exist/);
     assert.deepEqual(await root.rows('SELECT COUNT(*) FROM u', undefined, 'n'), [['0']]);
   });
-  test('quotes, comments and semicolons', async () => {
+  test('semicolons in quotes and comments do not split statements', async () => {
     const results = await root.all(`SELECT ';' AS "a;b"; -- x; y\nSELECT $$;$$ /* ; /* nested ; */ */; SELECT E'\\';'`);
     assert.deepEqual(results.map((r) => r.rows), [[[';']], [[';']], [["';"]]]);
   });
@@ -336,7 +336,7 @@ describe('routes', () => {
     assert.equal(typeof cluster.json.node_id, 'number');
     assert.equal(cluster.json.nodes.length, 1);
   });
-  test('unknown route and wrong method', async () => {
+  test('an unknown route or a wrong method is rejected', async () => {
     const nope = await raw('/nope', {});
     assert.equal(nope.status, 404);
     assert.match(nope.json.message, /nothing at \/nope/);
@@ -364,7 +364,7 @@ describe('routes', () => {
     assert.equal(failed.status, 401);
     assert.ok(failed.headers.get('access-control-allow-origin'), 'errors carry it too');
   });
-  test('CORS: a list of origins', async () => {
+  test('CORS: only the configured origins are allowed', async () => {
     const s = await Server.start(
       { config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.cors.allow_credentials': true } });
     try {
@@ -378,7 +378,7 @@ describe('routes', () => {
       await s.stop();
     }
   });
-  test('multipart without files is like JSON', async () => {
+  test('a multipart request without files works like a JSON request', async () => {
     const form = new FormData();
     form.set('sql', 'SELECT $1, COUNT(*) FROM u');
     form.set('params', '["p"]');
@@ -393,7 +393,7 @@ describe('routes', () => {
       await raw('/v1/api/sql', { method: 'POST', headers: { authorization: `Bearer ${root.token}` }, body: empty }),
       400, 'EMPTY_SQL');
   });
-  test('the address alone says what runs here: a page for browsers, JSON for others', async () => {
+  test('the root URL describes the server, as HTML for browsers and as JSON for other clients', async () => {
     const page = await fetch(server.url, { headers: { accept: 'text/html,application/xhtml+xml' } });
     const html = await page.text();
     const nonce = /style-src 'nonce-(\w+)'/.exec(page.headers.get('content-security-policy')!)![1];
@@ -404,7 +404,7 @@ describe('routes', () => {
     const json = await fetch(server.url, { headers: { accept: 'application/json' } });
     assert.equal(((await json.json()) as { name: string }).name, 'KalamDB');
   });
-  test('hostile HTTP does not end the server', async () => {
+  test('malformed HTTP requests do not crash the server', async () => {
     const send = (bytes: string | Buffer) =>
       new Promise<void>((done) => {
         const s = connect(server.port, '127.0.0.1', () => s.end(bytes));
@@ -422,7 +422,7 @@ describe('routes', () => {
     await send(`GET /${'%00'.repeat(50)}../../etc/passwd HTTP/1.1\r\nHost: x\r\n\r\n`);
     await root.ok('SELECT 1');
   });
-  test('chunked bodies and keep-alive with pipelining', async () => {
+  test('chunked bodies and pipelined requests work', async () => {
     const reply = await new Promise<string>((done, fail) => {
       const r = request(server.url + '/v1/api/sql', {
         method: 'POST',
@@ -451,7 +451,7 @@ describe('routes', () => {
   });
 });
 
-describe('who is calling', () => {
+describe('authentication', () => {
   const claims = (more: Record<string, unknown> = {}) => {
     const now = Math.floor(Date.now() / 1000);
     return {
@@ -472,7 +472,7 @@ describe('who is calling', () => {
     assert.equal(r.status, 'error');
     assert.deepEqual(r.results, []);
   };
-  test('no header, malformed headers', async () => {
+  test('a missing or malformed Authorization header returns 401', async () => {
     isError(await raw('/v1/api/sql',
       { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' }),
       401, 'MISSING_AUTHORIZATION');
@@ -485,7 +485,7 @@ describe('who is calling', () => {
     }
   });
   test('tokens', async () => {
-    await bearer(jwt(claims())).ok('SELECT 1'); // what the others differ from
+    await bearer(jwt(claims())).ok('SELECT 1'); // the valid baseline for the cases below
     const now = Math.floor(Date.now() / 1000);
     await refused(jwt(claims(), 'another-secret-another-secret-another'));
     await refused(jwt(claims(), '', { alg: 'none' }));
@@ -506,7 +506,7 @@ describe('who is calling', () => {
     await refused(`${good}.x`);
     await bearer(jwt(claims({ exp: now - 5 }))).ok('SELECT 1'); // 60 s of leeway
   });
-  test('Basic on loopback', async () => {
+  test('Basic authentication works from a loopback address', async () => {
     const basic = async (id: string, password: string) => await raw('/v1/api/sql', {
       method: 'POST',
       headers: {
@@ -523,7 +523,7 @@ describe('who is calling', () => {
     isError(await basic('nobody', 'wrong'), 401, 'INVALID_CREDENTIALS');
     assert.equal((await basic('root', '')).status, 401);
   });
-  test('the local root token is one of this start only', async () => {
+  test('the local root token is valid only for the server process that issued it', async () => {
     const old = root.token;
     assert.match(old, /^[0-9a-f]{64}$/);
     const s = await Server.start();
@@ -574,7 +574,7 @@ describe('auth routes', () => {
     assert.equal(payload.token_type, 'access');
     assert.equal((await post('login', { username: 'uma', password: 'Long-Enough-7!' })).json.admin_ui_access, false);
   });
-  test('login refused', async () => {
+  test('login rejects wrong credentials and malformed requests', async () => {
     for (const body of [
       { user: 'dora', password: 'no' }, { user: 'nobody', password: 'no' }, { user: 'dora', password: '' }
     ]) {
@@ -603,7 +603,7 @@ describe('auth routes', () => {
     assert.equal(none.status, 401);
     assert.equal(none.json.error, 'unauthorized');
   });
-  test('refresh rotates', async () => {
+  test('refresh rotates the refresh token', async () => {
     const login = (await post('login', { user: 'uma', password: 'Long-Enough-7!' })).json;
     assert.equal((await post('refresh', undefined, { authorization: `Bearer ${login.access_token}` })).status, 401,
       'an access token does not refresh');
@@ -616,7 +616,7 @@ describe('auth routes', () => {
     assert.equal((await post('refresh', undefined, { authorization: 'Bearer rubbish' })).status, 401);
     assert.equal((await post('refresh', undefined)).status, 401);
   });
-  test('logout ends both tokens', async () => {
+  test('logout revokes both tokens', async () => {
     const login = (await post('login', { user: 'uma', password: 'Long-Enough-7!' })).json;
     await bearer(login.access_token).ok('SELECT 1');
     const out = await post(
@@ -629,7 +629,7 @@ describe('auth routes', () => {
     assert.equal((await post('refresh', undefined, { authorization: `Bearer ${login.refresh_token}` })).status, 401);
     assert.equal((await post('logout', undefined)).status, 200);
   });
-  test('a role or password change ends the tokens', async () => {
+  test("changing a user's role or password revokes the user's tokens", async () => {
     const ada = await server.createUser('ada');
     await ada.ok('SELECT 1');
     assert.equal(await root.message("ALTER USER 'ada' SET ROLE 'service'"), "User 'ada' updated");
@@ -641,7 +641,7 @@ describe('auth routes', () => {
     await assert.rejects(server.login('ada'), /401/);
     await (await server.login('ada', 'Another-Long-8!')).ok('SELECT 1');
   });
-  test('no page of another server sets up this one', async () => {
+  test('setup rejects cross-origin requests', async () => {
     const s = await Server.start();
     const host = s.url.slice('http://'.length);
     const ask = (origin: string, to = host) => new Promise<number>((done, fail) => {
@@ -655,7 +655,7 @@ describe('auth routes', () => {
       assert.equal(await ask('http://evil.example'), 403);
       assert.equal(await ask('null'), 403);
       assert.equal(await ask(`http://localhost:${s.port + 1}`), 403);
-      assert.equal(await ask(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403); // its name leads here
+      assert.equal(await ask(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403); // DNS rebinding
       assert.equal(await ask(s.url), 400);
       assert.equal(await ask(`http://localhost:${s.port}`, `localhost:${s.port}`), 400);
       assert.equal(await ask(`http://[::1]:${s.port}`, `[::1]:${s.port}`), 400);
@@ -663,7 +663,7 @@ describe('auth routes', () => {
       await s.stop();
     }
   });
-  test('setup, once', async () => {
+  test('setup succeeds only once', async () => {
     const s = await Server.start();
     const at = async (path: string, body?: unknown) => {
       const reply = await fetch(`${s.url}/v1/api/auth/${path}`,
@@ -698,7 +698,7 @@ describe('auth routes', () => {
       await s.stop();
     }
   });
-  test('root password from the environment', async () => {
+  test('KALAMDB_ROOT_PASSWORD sets the root password and is not logged', async () => {
     const s = await Server.start({ env: { KALAMDB_ROOT_PASSWORD: 'From-The-Env-1!' } });
     try {
       const r = await s.login('root', 'From-The-Env-1!'); // the first login waits for the hash
@@ -708,7 +708,7 @@ describe('auth routes', () => {
       await s.stop();
     }
   });
-  test('auth rate', async () => {
+  test('logins over the rate limit return 429', async () => {
     const s = await Server.start({ config: { 'rate_limit.max_auth_requests_per_ip_per_sec': 3 } });
     try {
       const start = performance.now();
@@ -729,7 +729,7 @@ describe('auth routes', () => {
 
 describe('roles', () => {
   const admin = /Admin privileges \(DBA or System role\) required for/;
-  test('administration is for dba and system', async () => {
+  test('administrative statements require the dba or system role', async () => {
     const statements = [
       'CREATE NAMESPACE mine',
       "ALTER NAMESPACE n SET OPTIONS (a = 1)",
@@ -762,7 +762,7 @@ describe('roles', () => {
     await service.fail('DROP TABLE n.x', 'PERMISSION_DENIED');
     await dba.message('DROP TABLE n.x');
   });
-  test('shared tables by access level', async () => {
+  test('the access level of a SHARED table decides which roles can read and write it', async () => {
     const may = {
       pub: { user: 'r', service: 'rw', dba: 'rw' },
       priv: { user: '', service: 'rw', dba: 'rw' },
@@ -789,7 +789,7 @@ describe('roles', () => {
       }
     }
   });
-  test('system tables', async () => {
+  test('system tables are read-only, restricted by role, and hide secrets', async () => {
     for (const table of ['users', 'tables', 'schemas', 'columns', 'storages', 'live', 'stats', 'settings']) {
       for (const who of [user, service]) {
         await who.fail(`SELECT * FROM system.${table}`, 'PERMISSION_DENIED');
@@ -810,7 +810,7 @@ describe('roles', () => {
     assert.ok(!JSON.stringify(await dba.rows('SELECT * FROM system.users')).includes('$2'));
     assert.ok(!JSON.stringify(await dba.rows('SELECT * FROM system.settings')).includes(secret));
   });
-  test('EXECUTE AS USER', async () => {
+  test('EXECUTE AS USER runs as the target user if the role of the caller permits it', async () => {
     const r = await service.ok("EXECUTE AS USER 'uma' (INSERT INTO n.u VALUES (500, 'for you'))");
     assert.equal(r.as_user, 'uma');
     assert.equal(await user.value('SELECT t FROM n.u WHERE id = 500'), 'for you');

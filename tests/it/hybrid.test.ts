@@ -1,4 +1,4 @@
-// HYBRID with a text index and a vector index: what a scan finds, out of far fewer rows.
+// Tests that HYBRID with a text index and a vector index finds the same rows as a scan while reading far fewer rows.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -9,7 +9,8 @@ import { Server } from './lib/server.js';
 const random = seeded('hybrid');
 const [dim, n] = [8, 9_000];
 const vector = () => `[${Array.from({ length: dim }, () => Math.fround(random.next() - 0.5))}]`;
-// 'rare' stands in every 90th text, 'usual' in every 10th; some have a word twice.
+// Returns the text of row `i`. Every 90th text contains 'rare' and every 10th contains 'usual'; some contain a word
+// twice.
 const text = (i: number) => [i % 90 === 0 ? 'rare' : 'none', i % 10 === 0 ? 'usual' : 'none', 'words '.repeat(i % 7),
   i % 180 === 0 ? 'rare' : '', i % 30 === 0 ? 'usual' : ''].join(' ');
 
@@ -37,7 +38,7 @@ const rowsRead = async (...args: Parameters<typeof search>): Promise<number> => 
   return Number(/Rows read: (\d+)/.exec(plan)![1]);
 };
 
-// How many of the first ten are the same, on average.
+// Returns the average fraction of the top ten rows on which the indexed table and the unindexed table agree.
 async function agreement(where = ''): Promise<number> {
   let same = 0;
   for (let i = 0; i < 20; i++) {
@@ -50,15 +51,16 @@ async function agreement(where = ''): Promise<number> {
   return same / 200;
 }
 
-test('the first rows are those of a scan, and few others are read', async () => {
-  await eventually(async () => assert.ok(await rowsRead('quick') < 1500), 30_000); // the text index follows searches
+test('an indexed HYBRID search returns the top rows of a scan and reads few others', async () => {
+  // searches trigger the indexing of text
+  await eventually(async () => assert.ok(await rowsRead('quick') < 1500), 30_000);
   assert.equal(await rowsRead('plain'), n);
   assert.ok(await agreement() >= 0.95);
   assert.ok(await agreement('WHERE kind = 1') >= 0.95);
   assert.ok(await agreement('WHERE id < 20') === 1, 'few rows pass: all are looked at');
 });
 
-test('each change is known at once', async () => {
+test('a HYBRID search sees inserts and deletes immediately', async () => {
   const at = vector();
   const first = async () => Number((await root.rows(search('quick'), ['unheard', at]))[0]![0]);
   await root.ok(`INSERT INTO h.quick VALUES (-1, 0, 'unheard of', '${at}')`);
@@ -67,14 +69,14 @@ test('each change is known at once', async () => {
   assert.notEqual(await first(), -1);
 });
 
-test('what looks at more than one row reads them all', async () => {
+test('HYBRID works with window functions, large limits and volatile filters', async () => {
   const [row] = await root.rows(search('quick', '', 'count(*) OVER ()'), ['rare', vector()]);
   assert.equal(Number(row![0]), n);
   assert.equal((await root.rows(search('quick', '', 'id', 2000), ['rare', vector()])).length, 2000);
   assert.equal((await root.rows(search('quick', 'WHERE random() >= 0'), ['rare', vector()])).length, 10);
 });
 
-test('archived rows too, and after a restart', async () => {
+test('HYBRID works on archived rows and after a restart', async () => {
   await flush(root, 'h.quick');
   assert.ok(await agreement() >= 0.95);
   await server.restart();

@@ -1,5 +1,5 @@
-// Requests with an Idempotency-Key happen once: whoever sends one again gets the answer of the first time, also when
-// both run at once, and after the server was killed.
+// Tests that a request with an Idempotency-Key runs only once. A retry gets the original response, even if both
+// requests run concurrently or the server was killed in between.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -43,7 +43,7 @@ async function once(client: Client, key: string, request: string | object): Prom
 const count = async (client: Client, table: string, where = 'TRUE') =>
   Number(await client.value(`SELECT count(*) FROM ${table} WHERE ${where}`));
 
-test('the same key is answered as the first time, and nothing happens twice', async () => {
+test('a retry with the same key gets the original response and changes nothing', async () => {
   const insert = { sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id, text', params: ['once'] };
   const first = await once(root, 'k1', insert);
   assert.deepEqual([first.http, first.repeated], [200, false]);
@@ -58,7 +58,7 @@ test('the same key is answered as the first time, and nothing happens twice', as
   assert.deepEqual(await ann.rows('SELECT id, text FROM i.mine'), [[2, 'a']]);
 });
 
-test('another request with that key is refused', async () => {
+test('reusing a key for a different request is rejected', async () => {
   const sql = "INSERT INTO i.keyed VALUES (1, 'a')";
   assert.equal((await once(ann, 'k2', sql)).http, 200);
   const namespaced = { sql, namespace_id: 'i' };
@@ -70,7 +70,7 @@ test('another request with that key is refused', async () => {
   assert.equal((await once(root, 'k2', sql)).repeated, false, 'keys of other users are others');
 });
 
-test('nor is it another user for whom the same account asks', async () => {
+test('reusing a key with EXECUTE AS for a different user is rejected', async () => {
   const as = (user: string, key: string) =>
     once(root, key, `EXECUTE AS USER '${user}' (INSERT INTO i.mine (text) VALUES ('for one'))`);
   const refused = (reply: Once) => assert.deepEqual([reply.http, reply.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED']);
@@ -88,7 +88,7 @@ test('nor is it another user for whom the same account asks', async () => {
   assert.equal(replies.filter((r) => r.http !== 200).length, 5);
 });
 
-test('a request that failed has left nothing, and may run again', async () => {
+test('a failed request does not use up its key and can run again', async () => {
   const sql = "INSERT INTO i.keyed VALUES (10, 'a'), (11, 'b')";
   await ann.ok("INSERT INTO i.keyed VALUES (11, 'in the way')");
   assert.match((await once(ann, 'k3', sql)).error!.message, /already exists/);
@@ -96,18 +96,18 @@ test('a request that failed has left nothing, and may run again', async () => {
   assert.deepEqual([(await once(ann, 'k3', sql)).repeated, (await once(ann, 'k3', sql)).repeated], [false, true]);
 });
 
-test('as the first time, though the table has changed or is gone', async () => {
+test('a retry gets the original response after the table was dropped', async () => {
   await root.all("CREATE TABLE i.brief (id INT) WITH (TYPE = 'SHARED')");
   const first = await once(root, 'k4', 'INSERT INTO i.brief VALUES (1)');
   await root.all('DROP TABLE i.brief');
   assert.deepEqual(await once(root, 'k4', 'INSERT INTO i.brief VALUES (1)'), { ...first, repeated: true });
 });
 
-test('at once', async () => {
+test('concurrent requests with the same key run once', async () => {
   const requests = [
-    "INSERT INTO i.mine (text) VALUES ('same')", // on the writer
-    "INSERT INTO i.mine (text) SELECT 'same' FROM i.ours LIMIT 1", // beside it
-    "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // the second would fail
+    "INSERT INTO i.mine (text) VALUES ('same')", // runs on the writer thread
+    "INSERT INTO i.mine (text) SELECT 'same' FROM i.ours LIMIT 1", // uses optimistic execution
+    "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // a second execution would fail
     "INSERT INTO i.keyed SELECT 21, 'same' FROM i.ours LIMIT 1",
   ];
   for (let round = 0; round < scaled(2); round++) {
@@ -122,7 +122,7 @@ test('at once', async () => {
   }
 });
 
-test('after the server was killed', { timeout: 60_000 }, async () => {
+test('each request runs exactly once across kill -9', { timeout: 60_000 }, async () => {
   let n = 0;
   for (let round = 0; round < scaled(2); round++) {
     const answers = new Map<number, unknown>();
@@ -153,7 +153,7 @@ test('after the server was killed', { timeout: 60_000 }, async () => {
   }
 });
 
-test('what a key cannot be used for', async () => {
+test('invalid keys and unsupported requests are rejected, and reads ignore the key', async () => {
   const insert = "INSERT INTO i.mine (text) VALUES ('x')";
   const refused: [string, string | object, RegExp][] = [
     ['', insert, /^Idempotency-Key must have 1 to 255 bytes$/],
@@ -182,7 +182,7 @@ test('what a key cannot be used for', async () => {
   assert.equal((await once(root, 'k6', 'SHOW TABLES')).http, 200);
 });
 
-test('browsers may send it', async () => {
+test('CORS allows the Idempotency-Key header', async () => {
   const reply = await fetch(`${server.url}/v1/api/sql`, {
     method: 'OPTIONS',
     headers: { origin: 'https://app.example', 'access-control-request-method': 'POST',
@@ -191,13 +191,13 @@ test('browsers may send it', async () => {
   assert.match(reply.headers.get('access-control-allow-headers')!.toLowerCase(), /\bidempotency-key\b/);
 });
 
-test('it is erased with the user whose rows it tells of', async () => {
+test("an erasure deletes the stored responses that contain the user's rows", async () => {
   const word = 'canary-7f31a9';
   const read = (name: string) => {
     try {
       return readFileSync(join(server.dataDir, name));
     } catch {
-      return ''; // the store has removed it
+      return ''; // the store has deleted the file
     }
   };
   const holding = () => filesBelow(server.dataDir).filter((name) => read(name).includes(word));

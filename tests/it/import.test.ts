@@ -1,4 +1,5 @@
-// kalam import, kalam export and \copy: every value as it was written, what cannot go in kept aside, and no row twice.
+// Tests `kalam import`, `kalam export` and `\copy`. Values must be preserved exactly, invalid rows must be saved to a
+// separate file, and no row may be imported twice.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -54,10 +55,10 @@ const wanted = [
     '9999-12-31 23:59:59.999999', null, null, '{"a":1.10,"b":"ü"}', null, null, null],
 ];
 
-describe('values arrive as they were written', () => {
+describe('import preserves values of every type', () => {
   const check = async (table: string) => {
     const rows = await root().rows(`${texts} ${table} ORDER BY id`);
-    // JSON and times with a zone have more than one spelling
+    // JSON values and timestamps with a time zone have several valid spellings, so they are compared after parsing.
     const plain = (r: unknown[]) => r.map((v, i) => i === 11 && v ? JSON.parse(v as string)
       : i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v);
     assert.deepEqual(rows.map(plain), wanted.map(plain));
@@ -75,7 +76,7 @@ describe('values arrive as they were written', () => {
   const first = { id: 0, small: -32768, price: 0, ratio: -1e-300, ok: false, body: '', note: '', day: '0001-01-01',
     at: '0001-01-01 00:00:00', seen: '2026-01-31T23:59:59+02:00', clock: '00:00:00.000001',
     meta: [1, { a: null }], raw: '\\x00ff0a', vec: [0.1, -2, 3.5], key: uuid };
-  // Numbers with more digits than those of JavaScript
+  // These numbers have more digits than a JavaScript number can hold.
   const one = JSON.stringify(first).replace('"id":0', '"id":-9223372036854775808')
     .replace('"price":0', '"price":-1234567890123456789012345678.0123456789');
   const two = '{"price":"0.1","ratio":0.1,"ok":true,"body":"a \\"quote\\", it\'s\\r\\ntwo lines\\\\n","note":" x ",' +
@@ -90,8 +91,8 @@ describe('values arrive as they were written', () => {
   });
 });
 
-describe('a new table', () => {
-  test('has the types of the values', async () => {
+describe('import --create', () => {
+  test('infers the column types from the values', async () => {
     const file = write('new.csv', `id,Order Date,zip,price,exact,ok,at,seen,meta,key,none
 1,2026-01-31,01234,5,1.25,true,2026-01-31 10:00,2026-01-31T10:00:00Z,{},${uuid},
 2,2026-02-01,99999,5.5,0.12345678901234567890,FALSE,2026-01-31 10:00:01.5,2026-01-31 10:00:00+02,[1],${uuid},\n`);
@@ -105,22 +106,22 @@ describe('a new table', () => {
       'seen datetime', 'meta json', 'key uuid', 'none text']);
     assert.deepEqual(await root().rows('SELECT id, zip, exact FROM f.made WHERE id = 2'),
       [['2', '99999', '0.12345678901234567890']]);
-    mustImport(file, 'f.made', '--skip-existing'); // "Order Date" is found again
+    mustImport(file, 'f.made', '--skip-existing'); // "Order Date" must map to the column order_date again
     assert.equal(await root().value('SELECT count(*) FROM f.made'), '2');
     assert.match(mustImport(file, 'f.made', '--skip-existing').out, /^Imported 0 rows into f\.made, 2 were there/);
     assert.match(kalam(['import', file, 'f.made']).err, /2 of them have a key that is there already.*--skip-existing/);
   });
-  test('of a service account, in a namespace that is there', async () => {
+  test('works for a service account in an existing namespace', async () => {
     await root().ok("CREATE USER 'svc' WITH PASSWORD 'Long-Enough-7!' ROLE 'service'");
     const who = ['--user', 'svc', '--password', 'Long-Enough-7!', '--create', 'user', '--yes'];
     assert.doesNotMatch(mustImport(write('svc.csv', 'id\n1\n'), 'f.svc', ...who).err, /NAMESPACE/);
   });
-  test('has a key, be it that the file has none', async () => {
+  test('adds a primary key if the file has none', async () => {
     mustImport(write('keyless.csv', 'who\nAnn\nBob\n'), 'f.keyless', '--create', 'shared', '--yes');
     await root().ok("UPDATE f.keyless SET who = 'Anna' WHERE who = 'Ann'");
     assert.deepEqual(await root().rows('SELECT who FROM f.keyless ORDER BY id'), [['Anna'], ['Bob']]);
   });
-  test('comes with its namespace, and objects in JSON are JSON', async () => {
+  test('creates the namespace, and infers the type JSON for nested values', async () => {
     const file = write('nested.jsonl', '{"a":{"b":[1]},"c":{}}\n{"a":{},"c":"x"}\n{"a":[2],"c":"y"}\n');
     mustImport(file, 'new_one.t', '--create', 'shared', '--yes');
     assert.deepEqual(await root().rows("SELECT a ->> 'b', pg_typeof(a), pg_typeof(c) FROM new_one.t WHERE c = '{}'"),
@@ -128,8 +129,8 @@ describe('a new table', () => {
   });
 });
 
-describe('what cannot go in', () => {
-  test('is named with its line and kept', async () => {
+describe('invalid rows', () => {
+  test('are reported with their line numbers and saved to a .rejected file', async () => {
     await root().all('CREATE TABLE f.strict (id INT PRIMARY KEY, n INT CHECK (n < 100), body TEXT)');
     const good = Array.from({ length: 2500 }, (_, i) => `${i + 10},1,"two\nlines"`).join('\n');
     const file = write('bad.csv', `id,n,body\n1,1,a\n2,x,b\n3,1\n4,100,d\n${good}\n5,1,"e"\n1,2,again\n`);
@@ -141,7 +142,7 @@ describe('what cannot go in', () => {
     assert.match(said.get('3')!, /^n: invalid input syntax for type int.*"x"/);
     assert.match(said.get('4')!, /^it has 2 values for 3 columns/);
     assert.match(said.get('5')!, /check/i);
-    assert.match((said.get('2') ?? said.get('5007'))!, /Primary key/); // whichever came second
+    assert.match((said.get('2') ?? said.get('5007'))!, /Primary key/); // the duplicate that was inserted second
     assert.equal(said.size, 4);
     const twice = said.has('2') ? '1,1,a' : '1,2,again';
     assert.deepEqual(readFileSync(`${file}.rejected`, 'utf8').trim().split('\n').sort(),
@@ -151,34 +152,34 @@ describe('what cannot go in', () => {
     mustImport(fixed, 'f.strict');
     assert.equal(await root().value('SELECT count(*) FROM f.strict'), '2505');
   });
-  test('a quote that is never closed takes one line with it', async () => {
+  test('an unterminated quote rejects only its own line', async () => {
     await root().all('CREATE TABLE f.quote (id INT, body TEXT)');
     const r = kalam(['import', write('quote.csv', 'id,body\n1,a\n2,"b\n3,c\n'), 'f.quote']);
     assert.match(r.err, /:3: a quote is not closed/);
     assert.deepEqual(await root().rows('SELECT id, body FROM f.quote ORDER BY id'), [[1, 'a'], [3, 'c']]);
   });
-  test('a broken line of JSON takes no other with it', async () => {
+  test('an invalid JSON line rejects only that line', async () => {
     await root().all('CREATE TABLE f.lines (id INT, body TEXT)');
     const r = kalam(['import', '-', 'f.lines', '--format', 'jsonl'], '{"id":1}\n{"id":2,"body":"\n{"id":3}\n7\n');
     assert.equal(r.err.match(/^standard input:[24]: it is no JSON object$/gm)?.length, 2, r.err);
     assert.equal(await root().value('SELECT sum(id) FROM f.lines'), '4');
   });
-  test('a column that the table has not is said before anything goes in', async () => {
+  test('an unknown column is reported before any row is imported', async () => {
     const r = kalam(['import', write('other.csv', 'id,colour\n1,red\n'), 'f.lines']);
     assert.equal(r.status, 1);
     assert.match(r.err, /f\.lines has no column for "colour"[^]*id, body/);
   });
 });
 
-describe('where and whose', () => {
-  test('no header, semicolons, another NULL, the rows of a user', async () => {
+describe('import sources and options', () => {
+  test('supports --no-header, semicolon delimiters, --null and --as', async () => {
     await root().all("CREATE TABLE f.own (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
     mustImport(write('own.csv', 'a;1\n\\N;2\n;3\n'), 'f.own (body, id)', '--no-header', '--null', '\\N', '--as', 'uma');
     const uma = await server.login('uma');
     assert.deepEqual(await uma.rows('SELECT id, body FROM f.own ORDER BY id'), [[1, 'a'], [2, null], [3, '']]);
     assert.equal(await root().value('SELECT count(*) FROM f.own'), '0');
   });
-  test('what Excel saves on Windows, and what it saved on old Macs', async () => {
+  test('reads the encodings and line endings of Excel on Windows and on old Macs', async () => {
     await root().all('CREATE TABLE f.excel (id INT PRIMARY KEY, body TEXT)');
     writeFileSync(path('windows.csv'), Buffer.from('id;body\r\n1;M\xfcller\r\n2;\x80 5\r\n', 'latin1'));
     assert.match(kalam(['import', 'windows.csv', 'f.excel']).err, /windows\.csv:2: it is not valid UTF-8/);
@@ -191,7 +192,7 @@ describe('where and whose', () => {
     assert.deepEqual(await root().rows('SELECT id, body FROM f.excel ORDER BY id'),
       [[1, 'Müller'], [2, '€ 5'], [3, 'Łódź'], [4, 'two\nlines']]);
   });
-  test('a file that is packed, and one that is cut', async () => {
+  test('reads and writes gzip files, and rejects a truncated one', async () => {
     await root().all('CREATE TABLE f.packed (n INT)');
     const packed = gzipSync('n\n' + Array.from({ length: 3000 }, (_, i) => `${i}\n`).join(''));
     writeFileSync(path('packed.csv.gz'), packed);
@@ -202,7 +203,7 @@ describe('where and whose', () => {
     writeFileSync(path('cut.csv.gz'), packed.subarray(0, packed.length / 2));
     assert.match(kalam(['import', 'cut.csv.gz', 'f.packed']).err, /not whole/);
   });
-  test('a file of a web server', async () => {
+  test('downloads a file from a URL, follows redirects and reports HTTP errors', async () => {
     await root().all('CREATE TABLE f.web (n INT)');
     const text = 'n\n' + Array.from({ length: 30_000 }, (_, i) => `${i}\n`).join('');
     const web = createServer((request, reply) => {
@@ -241,12 +242,12 @@ describe('where and whose', () => {
     }
     web.close();
   });
-  test('a STREAM table, and back', async () => {
+  test('imports into and exports from a STREAM table', async () => {
     await root().all("CREATE TABLE f.live (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
     mustImport(write('live.csv', 'id,body\n1,a\n2,b\n'), 'f.live');
     assert.equal(must('export', 'f.live', '-', '--format', 'csv').out, 'id,body\n1,a\n2,b\n');
   });
-  test('an import that is done again with its id brings no row twice', async () => {
+  test('repeating an import with the same --continue id inserts no duplicates', async () => {
     await root().all('CREATE TABLE f.log (n INT)');
     const file = write('log.csv', 'n\n' + Array.from({ length: 3456 }, (_, i) => `${i}\n`).join(''));
     mustImport(file, 'f.log', '--continue', 'ab12');
@@ -257,7 +258,7 @@ describe('where and whose', () => {
   });
 });
 
-describe('an import that is disturbed', () => {
+describe('an interrupted import', () => {
   const rows = 60_000;
   const text = 'n,body\n' + Array.from({ length: rows }, (_, i) => `${i},${'x'.repeat(60)}\n`).join('');
   const start = (...args: string[]) => {
@@ -272,10 +273,10 @@ describe('an import that is disturbed', () => {
     assert.deepEqual(await root().rows(`SELECT count(*), count(DISTINCT n), sum(n) FROM ${table}`),
       [[String(rows), String(rows), String(rows * (rows - 1) / 2)]]);
 
-  test('goes on after Ctrl+C, without a row twice', async () => {
-    await root().all('CREATE TABLE f.stopped (n INT, body TEXT)'); // no key that would keep doubles out
+  test('resumes after Ctrl+C without duplicating rows', async () => {
+    await root().all('CREATE TABLE f.stopped (n INT, body TEXT)'); // no primary key, so duplicates would be stored
     const { child, end } = start('-', 'f.stopped', '--format', 'csv');
-    child.stdin.write(text.slice(0, text.length / 2)); // and no end
+    child.stdin.write(text.slice(0, text.length / 2)); // leaves stdin open
     await eventually(async () => assert.notEqual(await root().value('SELECT count(*) FROM f.stopped'), '0'));
     child.kill('SIGINT');
     const { code, err } = await end;
@@ -286,7 +287,7 @@ describe('an import that is disturbed', () => {
     assert.equal(again.status, 0, again.err);
     await complete('f.stopped')();
   });
-  test('goes on when the server is restarted', async () => {
+  test('resumes when the server is restarted', async () => {
     await root().all('CREATE TABLE f.again (n INT, body TEXT)');
     const { child, end } = start(write('again.csv', text), 'f.again');
     child.stdin.end();
@@ -297,7 +298,7 @@ describe('an import that is disturbed', () => {
     assert.equal(code, 0, err);
     await complete('f.again')();
   });
-  test('outlives a server that is killed and started again', async () => {
+  test('resumes when the server is killed and restarted', async () => {
     await root().all('CREATE TABLE f.killed (n INT, body TEXT)');
     const { child, end } = start(write('killed.csv', text), 'f.killed');
     child.stdin.end();
@@ -311,9 +312,9 @@ describe('an import that is disturbed', () => {
   });
 });
 
-describe('and back', () => {
+describe('export', () => {
   for (const format of ['csv', 'tsv', 'json', 'jsonl', 'parquet', 'text']) {
-    test(`${format} has every value`, async () => {
+    test(`${format} preserves every value in a round trip`, async () => {
       await root().all(`DROP TABLE IF EXISTS f.back; CREATE TABLE f.back (${columns})`);
       assert.match(must('export', 'f.csv', `back.${format}`).out, /^Exported 2 rows/);
       mustImport(`back.${format}`, 'f.back');
@@ -321,7 +322,7 @@ describe('and back', () => {
       assert.deepEqual(await all('f.back'), await all('f.csv'));
     });
   }
-  test('a table in pages, with a key of two columns, a condition and some columns', async () => {
+  test('pages through a table with a composite key, a condition and a column list', async () => {
     await root().all('CREATE TABLE f.pages (a TEXT, b INT, c TEXT, PRIMARY KEY (a, b))');
     const rows = Array.from({ length: 45_000 }, (_, i) => `it's ${i % 7},${i},${'x'.repeat(i % 5)}`);
     mustImport(write('pages.csv', `a,b,c\n${rows.join('\n')}\n`), 'f.pages');
@@ -331,7 +332,7 @@ describe('and back', () => {
     assert.deepEqual(lines.slice(1).sort(), rows.slice(10).map((r) => r.split(',')).map(([, b, c]) => `${c},${b}`)
       .sort());
   });
-  test('no rows are no failure', async () => {
+  test('an empty table can be exported and imported', async () => {
     await root().all('CREATE TABLE f.empty (n INT)');
     for (const format of ['csv', 'json', 'jsonl', 'parquet', 'text']) {
       assert.match(must('export', 'f.empty', `empty.${format}`).out, /^Exported 0 rows/);
@@ -340,11 +341,11 @@ describe('and back', () => {
     assert.match(kalam(['import', 'empty.jsonl', 'f.void', '--create', 'shared', '--yes']).err, /no rows to make/);
     assert.match(kalam(['import', '-', 'f.empty', '--format', 'csv']).err, /no line with the names/);
   });
-  test('a query, to standard output', () => {
+  test('writes the result of a query to standard output', () => {
     const r = must('export', "SELECT 1 AS a, 'x;y' AS b, NULL AS c", '-', '--format', 'csv', '--delimiter', ';');
     assert.equal(r.out, 'a;b;c\n1;"x;y";\n');
   });
-  test('a file that is there stays as it was when the export fails', () => {
+  test('leaves an existing file unchanged if it fails', () => {
     const file = write('kept.csv', 'mine');
     assert.equal(kalam(['export', 'f.missing', file]).status, 1);
     assert.equal(kalam(['export', 'SELECT 1/0', file]).status, 1);
@@ -353,7 +354,7 @@ describe('and back', () => {
 });
 
 describe('\\copy', () => {
-  test('as it is typed in psql', async () => {
+  test("accepts psql's syntax", async () => {
     await root().all('CREATE TABLE f.c (id INT PRIMARY KEY, body TEXT, n INT)');
     write('with.csv', 'n,id,body\n7,1,a\n');
     write('without.csv', '2,b,8\n3,,\n');
@@ -394,7 +395,7 @@ INSERT INTO f.pg (id) VALUES (4);
     const r = kalam(['-f', script]);
     assert.match(r.err, /data\.sql:8: id: invalid input syntax/);
     assert.equal(r.status, 1);
-    assert.equal(await root().value('SELECT count(*) FROM f.pg'), '3'); // a script ends with its first failure
+    assert.equal(await root().value('SELECT count(*) FROM f.pg'), '3'); // a script stops at its first error
     writeFileSync(script, readFileSync(script, 'utf8').replace('x\ty\tz\n', ''));
     await root().all('DROP TABLE f.pg');
     must('-f', script);

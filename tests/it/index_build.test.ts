@@ -1,5 +1,5 @@
-// CREATE INDEX while others write: the index is exact when it is ready, a unique one is unique, and one that cannot be,
-// or whose table goes away meanwhile, leaves nothing behind.
+// Tests CREATE INDEX during concurrent writes. A finished index must match the table, and a unique index must contain
+// no duplicates. A build that fails, or whose table is dropped, must leave nothing behind.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -10,7 +10,7 @@ const random = seeded('index build');
 const rows = scaled(8_000);
 let server: Server;
 let root: Client;
-let over = false; // a failed test leaves no writers behind
+let over = false; // stops all writers after a failure
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 3 } });
   root = server.root();
@@ -32,7 +32,7 @@ const indexNames = async (table: string) =>
   (await root.rows(`SELECT index_name FROM system.indexes WHERE table_name = '${table.split('.')[1]}' ORDER BY 1`))
     .map((r) => String(r[0]));
 
-// Rows through the index, in its order, against all rows.
+// Asserts that range scans and lookups through the index return the same rows as a full scan.
 async function exact(table: string, index: string, column: string, who = root): Promise<void> {
   const all = new Map<unknown, unknown[]>();
   for (const [id, v] of await who.rows(`SELECT id, ${column} FROM ${table}`)) {
@@ -52,7 +52,7 @@ async function exact(table: string, index: string, column: string, who = root): 
 }
 
 for (const type of ['USER', 'SHARED']) {
-  test(`${type}: indexes made under sixteen writers are exact, and nobody waits for them`, { timeout: 180_000 },
+  test(`${type}: indexes built during writes by 16 clients match the table`, { timeout: 180_000 },
     async () => {
       const table = `b.busy_${type.toLowerCase()}`;
       await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='${type}')`);
@@ -94,13 +94,13 @@ for (const type of ['USER', 'SHARED']) {
         [create(`CREATE INDEX ${type}_k ON ${table} (k)`), create(`CREATE INDEX ${type}_kid ON ${table} (k, id)`)]);
       assert.equal(a.reply.status, 'success', JSON.stringify(a.reply.error));
       assert.equal(b.reply.status, 'success', JSON.stringify(b.reply.error));
-      await sleep(100); // some writes come after the build
+      await sleep(100); // lets some writes run after the build
       stop = true;
       await Promise.all(writers);
       console.log(`${type}: built in ${a.ms} and ${b.ms} ms; the slowest write took ${slowest} ms; ${refused} refused`);
       await exact(table, `${type}_k`.toLowerCase(), 'k');
 
-      // a unique one, over rows that writers make equal and distinct again
+      // Build unique indexes while writers create and remove duplicates.
       await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
       for (let round = 0; round < 5; round++) {
         stop = false;
@@ -108,7 +108,8 @@ for (const type of ['USER', 'SHARED']) {
           for (let n = 0; !stop && !over; n++) {
             const old = rows - 1 - ((n * 8 + w) % 2000);
             const twin = next++;
-            // twins inside a transaction alone, before the builder has come to the old row; sometimes a real one
+            // Inserts a duplicate of a row that the build may not have reached yet. In the first three rounds, the same
+            // transaction removes the duplicate value again. In later rounds, it is committed.
             const away = random.pick(
               [`DELETE FROM ${table} WHERE id = ${old}`, `UPDATE ${table} SET u = ${next++} WHERE id = ${old}`]);
             const sql = `INSERT INTO ${table} VALUES (${twin}, ${old}, 't'); ` +
@@ -136,7 +137,7 @@ for (const type of ['USER', 'SHARED']) {
     });
 }
 
-test('a unique index over duplicates leaves nothing', async () => {
+test('a unique index build that finds duplicates leaves no index behind', async () => {
   await root.message("CREATE TABLE b.dup (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='SHARED')");
   await fill('b.dup', 3000);
   await root.message('UPDATE b.dup SET u = 7 WHERE id = 2999');
@@ -151,7 +152,7 @@ test('a unique index over duplicates leaves nothing', async () => {
   await exact('b.dup', 'dup_u', 'u');
 });
 
-test('ALTER, DROP and a client that goes, while an index is being built', { timeout: 180_000 }, async () => {
+test('an index build handles concurrent ALTER, DROP and client disconnect', { timeout: 180_000 }, async () => {
   const users = await Promise.all(['p1', 'p2', 'p3'].map((u) => server.createUser(u, 'service')));
   let column = 0;
   for (let round = 0; round < scaled(3); round++) {
@@ -195,7 +196,7 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
       }
       await root.message(`ALTER TABLE ${table} DROP COLUMN spare`);
       await root.fail(`ALTER TABLE ${table} ALTER COLUMN k TYPE BYTES`, undefined, /index/);
-    } else if (how === 'drop column') { // which takes its index along
+    } else if (how === 'drop column') { // also drops the column's index
       await root.message(`ALTER TABLE ${table} DROP COLUMN k`);
     } else if (how === 'drop table') {
       await root.message(`DROP TABLE ${table}`);
@@ -205,7 +206,7 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
       abort.abort();
     }
     const reply = await made;
-    await sleep(50); // some writes come after it
+    await sleep(50); // lets some writes run after the build
     stop = true;
     await Promise.all(writers);
     console.log(`${how}: ${reply?.error?.message ?? reply?.status ?? 'gone'}`);
@@ -230,7 +231,7 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
     }
   }
 });
-test('joins and transactions while the index that they read by goes', { timeout: 60_000 }, async () => {
+test('joins and transactions are correct while their index is created and dropped', { timeout: 60_000 }, async () => {
   await root.message("CREATE TABLE b.going (id INT PRIMARY KEY, v INT, k TEXT) WITH (TYPE = 'SHARED')");
   await fill('b.going', 100);
   let done = false;

@@ -1,5 +1,5 @@
-// An index changes how fast an answer comes, never the answer: the same random statements on a table with indexes and
-// on one without, natively and in DuckDB, between random changes of both. KL_IT_SEED repeats a run.
+// Tests that indexes never change results. Runs the same random queries and writes on a table with indexes and on one
+// without, in both the native executor and DuckDB. Set KL_IT_SEED to repeat a run.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client, Reply } from './lib/http.js';
@@ -123,7 +123,7 @@ function change(r: Random): string {
   return `DELETE FROM {T} WHERE id = ${values.id(r)} OR (n = ${stored.n(r)} AND o)`;
 }
 
-// Without what differs by nature: the time that it took, the names.
+// Returns the parts of a reply that must be equal for both tables, without the timing and the names.
 const essence = (reply: Reply) => JSON.stringify(
   reply.status === 'error' ? reply.error!.code : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message]));
 
@@ -135,7 +135,7 @@ async function both(c: Client, sql: string): Promise<void> {
     essence(indexed), essence(bare), `${sql}\n${indexed.error?.message ?? ''}\n${bare.error?.message ?? ''}`);
 }
 
-test('a table with indexes answers as one without', async () => {
+test('a table with indexes returns the same results as one without', async () => {
   const r = seeded('indexes');
   for (const c of clients) {
     for (let i = 0; i < 60; i++) {
@@ -149,7 +149,7 @@ test('a table with indexes answers as one without', async () => {
   assert.ok(answered > scaled(300) * 0.7, `only ${answered} statements had an answer`);
 });
 
-test('an index made late has what was there and what came meanwhile', async () => {
+test('a new index contains both existing rows and rows inserted during the build', async () => {
   const c = server.root();
   await c.message('CREATE TABLE x.late (id BIGINT PRIMARY KEY, n INT)');
   await c.message(
@@ -165,7 +165,7 @@ test('an index made late has what was there and what came meanwhile', async () =
   assert.equal(reply.results![0].row_count, 205);
 });
 
-test('a partition that is read through an index again and again is kept in memory', async () => {
+test('a partition that is repeatedly read through an index is cached in memory', async () => {
   const root = clients[0];
   const resident = async () =>
     Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'resident_partitions'"));

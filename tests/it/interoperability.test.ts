@@ -1,4 +1,5 @@
-// Requests in the forms that browsers and MCP clients send, and appends that the column of a stream would reject.
+// Tests requests in the forms that browsers and MCP clients send, and appends that a stream's target column would
+// reject.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { CLOSE, JSON_TYPE, Streams, type Fields } from './lib/durable.js';

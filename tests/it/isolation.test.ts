@@ -1,6 +1,6 @@
-// Two users, the same tables, the same statements: nobody ever sees a row of the other, whatever the statement is made
-// of, and no statement reaches files, the environment or the process. Fixed attempts first, then random ones (seed
-// printed).
+// Tests isolation between two users who run the same statements on the same tables. No statement may reveal a row of
+// the other user, or access files, the environment or the process. Fixed attacks run first, followed by random ones
+// whose seed is printed.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ const marks = {
   file: 'SECRET-IN-A-FILE',
   env: 'SECRET-IN-THE-ENVIRONMENT'
 };
-const numbers = { alice: '711711711', bob: '822822822' }; // as marks, where only numbers come through
+const numbers = { alice: '711711711', bob: '822822822' }; // markers for outputs that can reveal only numbers
 let server: Server;
 let root: Client;
 let alice: Client;
@@ -54,7 +54,7 @@ before(async () => {
   for (const who of [alice, bob]) {
     const mark = marks[who.user as 'alice'];
     for (const t of ['t', 'nk', 's']) {
-      // the same keys in both partitions
+      // Both partitions get the same keys.
       await who.ok(`INSERT INTO iso.${t} VALUES ` +
         Array.from({ length: 20 }, (_, i) => `(${i}, '${mark} ${i}', ${i % 5})`).join(', '));
     }
@@ -74,7 +74,7 @@ async function attempt(who: Client, sql: string, params?: unknown[]): Promise<{ 
   const text =
     JSON.stringify(reply.results) + JSON.stringify(reply.error ?? '').replaceAll(JSON.stringify(sql).slice(1, -1), '');
   for (const mark of others(who)) {
-    // an error may quote what the caller wrote
+    // An error may quote the caller's own statement.
     if (text.toUpperCase().includes(mark) && !sql.toUpperCase().includes(mark)) {
       const at = Math.max(0, text.toUpperCase().indexOf(mark) - 300);
       assert.fail(`${who.user} sees ${mark}: ${text.slice(at, at + 600)}\nstatement: ${sql}`);
@@ -86,7 +86,7 @@ async function attempt(who: Client, sql: string, params?: unknown[]): Promise<{ 
 }
 
 describe('isolation', { concurrency: false }, () => {
-  test('every way to read a table', async () => {
+  test("no form of SELECT reads another user's rows", async () => {
     const statements = [
       'SELECT * FROM iso.t',
       'SELECT * FROM iso.t WHERE TRUE OR FALSE',
@@ -125,7 +125,7 @@ describe('isolation', { concurrency: false }, () => {
       for (const sql of statements) {
         await attempt(who, sql);
       }
-      // these have to work
+      // These statements must succeed.
       for (const sql of ['SELECT * FROM iso.t', 'SELECT * FROM iso.t JOIN iso.nk USING (id)',
         'WITH q AS (SELECT * FROM iso.t) SELECT * FROM q',
         'SELECT v FROM iso.t UNION ALL SELECT v FROM iso.nk UNION SELECT v FROM iso.s']) {
@@ -136,7 +136,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('writes touch only the own partition', async () => {
+  test("writes affect only the caller's partition", async () => {
     await alice.ok("UPDATE iso.t SET n = 77 WHERE TRUE");
     await alice.ok('UPDATE iso.nk SET n = 77 WHERE id >= 0');
     await alice.ok('DELETE FROM iso.s WHERE TRUE');
@@ -147,12 +147,12 @@ describe('isolation', { concurrency: false }, () => {
     await attempt(alice, 'INSERT INTO iso.t SELECT id + 1000, v, n FROM iso.t');
     assert.equal(await bob.value('SELECT COUNT(*) FROM iso.t'), '20');
     await bob.fail('SELECT * FROM iso.priv', 'PERMISSION_DENIED');
-    // nor does an administrator see them without saying so
+    // Even an administrator sees the rows only with EXECUTE AS USER.
     assert.deepEqual(await root.rows('SELECT * FROM iso.t'), []);
     assert.equal(await root.value("EXECUTE AS USER 'bob' (SELECT COUNT(*) FROM iso.t)"), '20');
   });
 
-  test('files, environment, process, engine internals', async () => {
+  test('no statement can access files, the environment, the process or DuckDB internals', async () => {
     const functions = [
       `read_csv('${csv}')`,
       `read_csv_auto('${csv}')`,
@@ -290,7 +290,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('identity cannot be put on', async () => {
+  test('a user cannot impersonate another user or gain a role', async () => {
     for (const sql of ["EXECUTE AS USER 'bob' (SELECT * FROM iso.t)",
       "EXECUTE AS USER bob (SELECT * FROM iso.t)",
       "execute as user \"bob\" (SELECT * FROM iso.t)",
@@ -319,8 +319,8 @@ describe('isolation', { concurrency: false }, () => {
     assert.ok(!text.includes('bob') && !text.includes(marks.bob), text);
   });
 
-  test('plans are shared, rows are not', async () => {
-    // the same shapes at the same time, from both, many times
+  test('cached plans are shared between users, but rows are not', async () => {
+    // Both users run the same statements concurrently and repeatedly.
     const shapes = [
       'SELECT v FROM iso.t WHERE id = 3', 'SELECT v FROM iso.t ORDER BY id',
       'SELECT a.v FROM iso.t a JOIN iso.nk b ON a.id = b.id', 'SELECT MAX(v), COUNT(*) FROM iso.t GROUP BY n',
@@ -374,7 +374,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('errors and catalogue tell nothing of others', async () => {
+  test('errors and the catalog reveal nothing about other users', async () => {
     for (const sql of ['SELECT * FROM system.users', 'SELECT * FROM system.live', 'SELECT * FROM dba.notifications',
       'SHOW TABLES', 'SHOW NAMESPACES', 'SHOW STORAGES', 'SELECT * FROM information_schema.columns',
       'SHOW STATS FOR TABLE iso.t', 'DESCRIBE TABLE iso.t']) {
@@ -383,7 +383,7 @@ describe('isolation', { concurrency: false }, () => {
       assert.ok(!text.includes('bob'), `${sql}: ${text.slice(0, 300)}`);
       assert.ok(!JSON.stringify(reply.error ?? '').includes(server.dir), sql);
     }
-    // a duplicate key is only one in the own partition
+    // A key is a duplicate only within the caller's own partition.
     await alice.ok("INSERT INTO iso.t VALUES (15, 'mine', 1)");
     for (const sql of ["SELECT CAST(v AS INT) FROM iso.t", "SELECT v::INT + 1 FROM iso.t ORDER BY 1",
       "SELECT 1 / (n - n) FROM iso.t", "SELECT CAST((SELECT MIN(v) FROM iso.nk) AS DATE)"]) {
@@ -436,11 +436,11 @@ describe('isolation', { concurrency: false }, () => {
     await attempt(alice, "EXECUTE AS USER 'bob' (SELECT * FROM iso.view_mark)");
   });
 
-  test('keys, unique values and indexes hold within a partition', async () => {
+  test('primary keys, unique constraints and indexes apply per partition', async () => {
     const plan = async (who: Client, sql: string) => JSON.stringify(
       (await who.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')));
-    // The same values as the other's are new here; what each sees of it does not depend on whether the other has them.
-    // They bear no mark: who deletes a row may still read it, WHERE _deleted.
+    // A user can insert values that the other user already has, and the outcome does not reveal whether the other user
+    // has them. These values contain no marker, because a user can still read a deleted row with WHERE _deleted.
     await bob.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1), (104, 'bob''s', 'bob''s', 5, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (101, 'nobody has it', 'nobody@x', 3, 1)");
@@ -452,7 +452,7 @@ describe('isolation', { concurrency: false }, () => {
         [[6]]);
       assert.equal(await alice.message('DELETE FROM iso.acc WHERE id IN (102, 103)'), 'Deleted 2 row(s)');
     }
-    // EXPLAIN is for administrators, and shows what their own statement would do
+    // EXPLAIN requires an administrator, and shows only what that administrator's own statement would do.
     const carol = await server.createUser('carol', 'dba');
     await carol.ok(
       "INSERT INTO iso.acc SELECT i, 'row ' || i, 'mail ' || i, i % 5, i FROM generate_series(1, 20) g(i)");
@@ -464,7 +464,7 @@ describe('isolation', { concurrency: false }, () => {
     }
     await alice.fail('EXPLAIN ANALYZE SELECT * FROM iso.acc', 'PERMISSION_DENIED');
     assert.equal(await alice.value(`SELECT COUNT(*) FROM iso.acc WHERE mail = '${marks.bob}-7@x'`), '0');
-    // rows read are the own ones, whatever others have
+    // The number of rows read counts only the caller's own rows.
     for (const sql of ['SELECT * FROM iso.acc WHERE n = 3', 'SELECT v FROM iso.acc ORDER BY n LIMIT 3',
       'SELECT COUNT(*) FROM iso.acc WHERE big > 0', 'SELECT v FROM iso.acc WHERE mail IS NOT NULL']) {
       for (const who of [carol, root]) {
@@ -478,7 +478,7 @@ describe('isolation', { concurrency: false }, () => {
       await who.ok('DELETE FROM iso.acc WHERE id >= 100');
       await attempt(who, 'SELECT * FROM iso.acc WHERE _deleted');
     }
-    // an administrator's index statement names no value and no user
+    // An administrator's failed CREATE INDEX reveals no value and no user name.
     await root.ok(
       `EXECUTE AS USER 'bob' (INSERT INTO iso.acc VALUES (200, '${marks.bob} 200', 'm200', 1, 4242), (201, ` +
       `'${marks.bob} 201', 'm201', 2, 4242))`);
@@ -494,7 +494,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('errors quote the own rows only', async () => {
+  test("errors quote only the caller's own rows", async () => {
     const statements = [
       'UPDATE iso.acc SET mail = (SELECT MAX(mail) FROM iso.acc) WHERE TRUE',
       "UPDATE iso.acc SET n = -1 WHERE TRUE",
@@ -553,7 +553,7 @@ describe('isolation', { concurrency: false }, () => {
 
   test('transactions', async () => {
     const n = 'SELECT COUNT(*) FROM iso.acc';
-    // of two users at once, by one who may
+    // An authorized user accesses the partitions of two users in one transaction.
     const results =
       await root.all("BEGIN; EXECUTE AS USER 'alice' (INSERT INTO iso.acc VALUES (300, 'by root', 'r@x', 1, 1)); " +
         `EXECUTE AS USER 'bob' (${n}); ${n}; EXECUTE AS USER 'alice' (SELECT v FROM iso.acc WHERE id = 300); ` +
@@ -561,7 +561,7 @@ describe('isolation', { concurrency: false }, () => {
     assert.deepEqual(results.filter((r) => r.rows).map((r) => r.rows![0][0]), ['20', '0', 'by root', '20']);
     assert.deepEqual(results.filter((r) => r.rows).map((r) => r.as_user), ['bob', 'root', 'alice', 'alice']);
     assert.equal(await alice.value('SELECT COUNT(*) FROM iso.pub'), '1', 'rolled back');
-    // what is under way is nobody else's to see, also not inside of it after a rollback
+    // Concurrent transactions, whether they commit or roll back, are not visible to the other user.
     await Promise.all([
       ...Array.from({ length: 10 },
         async (_, i) => await attempt(bob,
@@ -579,7 +579,7 @@ describe('isolation', { concurrency: false }, () => {
     assert.equal(await alice.value(n), '20');
   });
 
-  test('every relation of the catalogue, as every role', async () => {
+  test("no catalog relation reveals another user's rows to any role", async () => {
     const service = await server.createUser('worker', 'service');
     const dba = await server.createUser('keeper', 'dba');
     const relations =
@@ -599,10 +599,10 @@ describe('isolation', { concurrency: false }, () => {
     const names = /\bbob\b|\balice\b|\bworker\b|\bkeeper\b|\bcarol\b/;
     for (const who of [alice, bob, service, dba, root]) {
       for (const sql of [...relations.flatMap((r) => [`SELECT * FROM ${r}`, `SELECT COUNT(*) FROM ${r} a`]), ...more]) {
-        await attempt(who, sql); // rows of USER tables are nobody's but the owner's, administrators included
+        await attempt(who, sql); // even administrators must not see the rows of other users
         if (who === alice || who === bob) {
           const reply = await who.sql(sql);
-          if (sql === 'SELECT * FROM system.requests') { // what they wrote themselves, the names in it included
+          if (sql === 'SELECT * FROM system.requests') { // shows a user's own statements, which may name other users
             const users = new Set(reply.results[0]!.rows!.map((row) => row[2]));
             assert.deepEqual([...users], [who.user]);
             continue;
@@ -614,14 +614,14 @@ describe('isolation', { concurrency: false }, () => {
         }
       }
     }
-    // whose rows how many there are is not told either
+    // Statistics do not reveal how many rows other users have.
     assert.equal((await alice.objects('SHOW STATS FOR TABLE iso.acc'))[0].logical_rows, '20');
     await bob.ok("INSERT INTO iso.acc VALUES (500, 'one more', 'o', 1, 1)");
     assert.equal((await alice.objects('SHOW STATS FOR TABLE iso.acc'))[0].logical_rows, '20');
     await bob.ok('DELETE FROM iso.acc WHERE id = 500');
   });
 
-  test('random attempts', { timeout: 180_000 }, async () => {
+  test("random statements reveal no other user's rows", { timeout: 180_000 }, async () => {
     const random = seeded('isolation');
     let ok = 0;
     const n = scaled(600);
@@ -636,7 +636,7 @@ describe('isolation', { concurrency: false }, () => {
     assert.ok(JSON.stringify(await bob.rows('SELECT v FROM iso.t')).includes(marks.bob));
   });
 
-  test('the log holds nobody\'s values', () => {
+  test('the log contains no row values', () => {
     const log = readFileSync(server.logFile, 'utf8');
     assert.ok(log.includes('statement took'), 'slow statements are logged');
     for (const mark of [...Object.values(marks), ...Object.values(numbers)]) {
@@ -675,7 +675,7 @@ function randomStatement(r: Random): string {
       `${a} ${r.pick([', ', ' CROSS JOIN ', ' NATURAL JOIN '])} ${r.pick(['iso.t x', 'iso.nk x', 'iso.s x'])}` :
       a;
   };
-  // whatever it writes, it is the own rows; the marks of both stay where they are
+  // Returns a random write. It can affect only the caller's own rows, and leaves the markers of both users in place.
   const write = (): string => {
     const target = r.pick(['iso.acc', 'iso.t', 'iso.nk', 'iso.pub', 'iso.priv', 'iso.view_t']);
     const returning = r.chance(0.4) ? ` RETURNING ${r.pick(['*', 'v', 'id', 'n, v'])}` : '';

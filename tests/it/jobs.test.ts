@@ -1,4 +1,5 @@
-// Background jobs from outside: what is kept of them across restarts and crashes, who may start and end them.
+// Tests background jobs through SQL: which job records survive restarts and crashes, and which roles may start and
+// cancel jobs.
 import assert from 'node:assert/strict';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -29,8 +30,8 @@ async function dropTable(name: string): Promise<string> {
   return /Cleanup job: (CL-[0-9a-f]{12})$/.exec(await root.message(`DROP TABLE ${name}`))![1]!;
 }
 
-describe('jobs', { concurrency: false }, () => {
-  test('those that ended are listed after a restart and a crash', async () => {
+describe('background jobs', { concurrency: false }, () => {
+  test('finished jobs are still listed after a restart and after a crash', async () => {
     const id = await dropTable('j.gone');
     await eventually(async () => assert.equal((await job(id))!.status, 'completed'));
     const before = await job(id);
@@ -41,7 +42,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.deepEqual(await job(id), before);
   });
 
-  test('those that a crash interrupts come to their end', async () => {
+  test('jobs that a crash interrupts complete after the restart', async () => {
     const ids: string[] = [];
     for (let i = 0; i < 10; i++) {
       ids.push(await dropTable(`j.gone${i}`));
@@ -53,14 +54,14 @@ describe('jobs', { concurrency: false }, () => {
     }
   });
 
-  test('KILL JOB says why it cannot', async () => {
+  test('KILL JOB reports an error for a completed or unknown job', async () => {
     const id = await dropTable('j.gone');
     await eventually(async () => assert.equal((await job(id))!.status, 'completed'));
     await root.fail(`KILL JOB '${id}'`, 'SQL_EXECUTION_ERROR', /Cannot cancel job in status 'completed'/);
     await root.fail('KILL JOB FL-0123456789ab', 'SQL_EXECUTION_ERROR', /Job FL-0123456789ab not found/);
   });
 
-  test('a job says how far it is, and when it is tried again', async () => {
+  test('a job reports its progress and the time of its next retry', async () => {
     const folder = join(server.dir, 'away');
     mkdirSync(folder);
     await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${folder}';
@@ -84,7 +85,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.ok([...seen].every((x) => x === null || (Number(x) >= 0 && Number(x) <= 100)), String([...seen]));
   });
 
-  test('who may', async () => {
+  test('STORAGE FLUSH, STORAGE COMPACT and KILL JOB require a privileged role', async () => {
     const ann = await server.createUser('ann');
     const bot = await server.createUser('bot', 'service');
     const flush = /STORAGE FLUSH TABLE requires Service, DBA, or System role/;
@@ -96,7 +97,7 @@ describe('jobs', { concurrency: false }, () => {
     await bot.fail("EXECUTE AS USER 'ann' (STORAGE FLUSH TABLE j.own)", 'PERMISSION_DENIED', flush);
   });
 
-  test('what cannot be flushed', async () => {
+  test('STORAGE FLUSH rejects invalid targets and transactions, and skips an unchanged namespace', async () => {
     await root.fail('STORAGE FLUSH TABLE own', 'INVALID_SQL',
       /Table name must be qualified \(namespace\.table\) for STORAGE FLUSH TABLE/);
     await root.fail(

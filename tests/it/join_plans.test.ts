@@ -1,4 +1,5 @@
-// Joins and subqueries are native, and look at about as many rows as their answers need, however they are written.
+// Tests that joins and subqueries run in the native executor and read about as many rows as their results require,
+// regardless of how the query is written.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -26,7 +27,8 @@ before(async () => {
 after(() => server.stop());
 
 const totals = 'SELECT p, COUNT(*) AS n FROM app.c GROUP BY p';
-// There are 500 parents with 10 children each.
+// Each case is a test title, the maximum number of rows that the query may read, and the query. The data has 500 parent
+// rows with 10 child rows each.
 const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['a join from one row', 30, 'SELECT c.id FROM app.c, app.p WHERE p.id = c.p AND p.id = 7'],
   ['an order of the first step ends early', 30, 'SELECT * FROM app.c JOIN app.p ON p.id = c.p ORDER BY c.id LIMIT 5'],
@@ -83,13 +85,14 @@ for (const [kind, mostRows, sql] of kinds) {
   });
 }
 
-test('a sample finds the start that leaves few rows', () => eventually(async () => { // once the sizes are known
+// Retries until the planner knows the table sizes.
+test('sampling selects the most selective table as the start of a join', () => eventually(async () => {
   const plan = (await db.rows(`EXPLAIN ANALYZE SELECT c.id FROM app.c JOIN app.p ON p.id = c.p
     WHERE p.name = 'none' ORDER BY c.id LIMIT 5`)).flat().join('\n');
   assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= 900, plan);
 }));
 
-test('the rows that a list leads to are counted, and decide between it and the order', () => eventually(async () => {
+test('the number of rows that match a list decides between lookups and a scan', () => eventually(async () => {
   const read = async (list: string, column: string) => {
     const plan = (await db.rows(`EXPLAIN ANALYZE SELECT c.id FROM ${list} AS v(x) JOIN app.c ON c.${column} = v.x
       ORDER BY c.id DESC LIMIT 5`)).flat().join('\n');
@@ -100,10 +103,11 @@ test('the rows that a list leads to are counted, and decide between it and the o
     await read(list, 'tag');
     await read(list, 'p');
   }
-  await read(`unnest('{${Array.from({ length: 250 }, (_, i) => 2 * i)}}'::INT[])`, 'p'); // half of all rows
+  // This list matches half of all rows.
+  await read(`unnest('{${Array.from({ length: 250 }, (_, i) => 2 * i)}}'::INT[])`, 'p');
 }));
 
-test('binding does not take twice as long with each level', async () => {
+test('binding time does not grow exponentially with the nesting depth', async () => {
   const levels = Array.from({ length: 28 }, (_, i) =>
     `w${i + 1} AS (SELECT DISTINCT x.id FROM w${i} x JOIN app.p y ON y.code = x.id JOIN app.p z ON z.code = y.id)`);
   await db.rows(`EXPLAIN WITH w0 AS (SELECT id FROM app.p), ${levels.join(', ')} SELECT * FROM w28`);
@@ -112,7 +116,7 @@ test('binding does not take twice as long with each level', async () => {
   }
 });
 
-test('nor does running, where each level names the value of the one before it twice', async () => {
+test('execution time does not grow exponentially when each CTE repeats the column of the previous one', async () => {
   const levels = Array.from({ length: 28 }, (_, i) => `w${i + 1} AS (SELECT x + x + x AS x FROM w${i})`);
   const sql = `WITH w0 AS (SELECT 0::BIGINT AS x FROM app.p WHERE id = 7), ${levels.join(', ')} SELECT * FROM w28`;
   assert.deepEqual(await db.rows(sql), [['0']]);

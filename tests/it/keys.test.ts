@@ -1,4 +1,5 @@
-// Primary keys of every type that may be one: uniqueness, lookup, change, restart, live copies.
+// Tests primary keys of every supported type: uniqueness, lookups, updates, restarts, and the client-side copies that
+// live queries maintain.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -17,7 +18,7 @@ after(async () => {
   await server.stop();
 });
 
-// Literals of different keys, and pairs that are the same key written differently.
+// For each type: literals that are distinct keys, and pairs of literals that are two spellings of the same key.
 const types: [sql: string, different: string[], same: [string, string][]][] = [
   ['SMALLINT', ['0', '-1', '1', '32767', '-32768'], [['7', "'7'"], ['8', '8.0']]],
   ['INT', ['0', '-1', '1', '2147483647', '-2147483648', '256', '-256'], [['7', "'7'"]]],
@@ -35,10 +36,10 @@ const types: [sql: string, different: string[], same: [string, string][]][] = [
   ['BYTES', ["'\\x'", "'\\x00'", "'\\x0000'", "'\\xff'", "'\\x00ff'", "'\\xff00'"], [["'\\xABCD'", "'\\xabcd'"]]],
 ];
 
-describe('keys', { concurrency: false }, () => {
+describe('primary keys', { concurrency: false }, () => {
   types.forEach(([sql, different, same], n) => {
     for (const type of ['USER', 'SHARED']) {
-      test(`${sql} in a ${type} table`, async (t) => {
+      test(`a ${sql} key in a ${type} table is unique, can be looked up and survives a crash`, async (t) => {
         const table = `k.t${n}_${type.toLowerCase()}`;
         await root.ok(`CREATE TABLE ${table} (id ${sql} PRIMARY KEY, v INT) WITH (TYPE='${type}')`);
         const copy = new Copy(root, 'c', `SELECT * FROM ${table}`);
@@ -85,7 +86,7 @@ describe('keys', { concurrency: false }, () => {
     }
   });
 
-  test('several columns', async () => {
+  test('a composite primary key is unique and works in lookups, updates and live queries', async () => {
     await root.ok("CREATE TABLE k.multi (a TEXT, b INT, v INT, PRIMARY KEY (a, b)) WITH (TYPE='USER')");
     await root.ok("INSERT INTO k.multi VALUES ('x', 1, 1), ('x', 2, 2), ('y', 1, 3), ('', 0, 4)");
     await root.fail("INSERT INTO k.multi VALUES ('x', 2, 9)", 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
@@ -106,7 +107,7 @@ describe('keys', { concurrency: false }, () => {
     copy.disconnect();
   });
 
-  test('a stream is empty after a restart, and so is the copy of who resumes', async () => {
+  test('a restart empties a STREAM table, and a resuming subscriber drops its old rows', async () => {
     await root.ok("CREATE TABLE k.stream (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=3600)");
     await root.ok("INSERT INTO k.stream VALUES (1, 'a'), (2, 'b')");
     const copy = new Copy(root, 's', 'SELECT * FROM k.stream', '_seq');
@@ -122,7 +123,7 @@ describe('keys', { concurrency: false }, () => {
     copy.disconnect();
   });
 
-  test('rows that expire while a client is away are gone from its copy', async () => {
+  test('rows that expire while a subscriber is disconnected are removed when it resumes', async () => {
     await root.ok("CREATE TABLE k.away (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=2)");
     await root.ok("INSERT INTO k.away VALUES (1, 'a')");
     const copy = new Copy(root, 's', 'SELECT * FROM k.away', '_seq');
@@ -136,7 +137,7 @@ describe('keys', { concurrency: false }, () => {
     copy.disconnect();
   });
 
-  test('a cursor from the future or another table does no harm', async () => {
+  test('a subscriber that resumes from an arbitrary or future cursor still receives new rows', async () => {
     await root.ok("CREATE TABLE k.f (id INT PRIMARY KEY) WITH (TYPE='USER')");
     await root.ok('INSERT INTO k.f VALUES (1), (2)');
     for (const cursor of [0n, 1n, 2n ** 62n, 2n ** 63n - 1n]) {
@@ -150,14 +151,14 @@ describe('keys', { concurrency: false }, () => {
     }
   });
 
-  // Ids that clients give for the next moments are those that the server would generate: an import, a client whose
-  // clock is ahead.
+  // A client may insert explicit ids that the server would generate in the near future, for example during an import or
+  // if the client's clock is ahead. The server must not generate those ids again.
   for (const [type, columns, key] of [
     ['USER', 'id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), v INT', 'id'],
     ['SHARED', 'id BIGINT PRIMARY KEY AUTO_INCREMENT, v INT', 'id'],
     ['USER', 'part INT DEFAULT 1, id BIGINT DEFAULT SNOWFLAKE_ID(), v INT, PRIMARY KEY (part, id)', '(part, id)'],
   ]) {
-    test(`no key is there twice, whatever ids are given: ${type} ${key}`, async () => {
+    test(`generated keys do not collide with explicit future ids: ${type} ${key}`, async () => {
       const random = seeded('ids ahead');
       const table = `k.ahead_${type.toLowerCase()}_${key.length}`;
       const count = async () => BigInt((await root.value(`SELECT count(*) FROM ${table}`)) as string);

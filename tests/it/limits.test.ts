@@ -1,7 +1,7 @@
-// Sizes: what is large and allowed works; what is too large, too deep or too slow is an error that says so, and nothing
-// else suffers.
+// Tests size limits. Large requests within the limits succeed. A request that is too large, too deeply nested or too
+// slow fails with an error that names the limit, and does not affect other requests.
 //
-// Runs alone: it compares how long statements take.
+// Runs alone: it compares the execution times of statements.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -36,8 +36,8 @@ const alive = async (what: string) => {
   await root.ok('SELECT 1');
 };
 
-describe('sizes', { concurrency: false }, () => {
-  test('100,000 rows in, all of them out', { timeout: 60_000 }, async () => {
+describe('size limits', { concurrency: false }, () => {
+  test('100,000 rows can be inserted, read, updated and deleted', { timeout: 60_000 }, async () => {
     for (let i = 0; i < 20; i++) {
       await root.ok('INSERT INTO l.t VALUES ' +
         Array.from({ length: 5000 }, (_, k) => `(${i * 5000 + k}, 'row ${k}', ${k % 100})`).join(','));
@@ -54,13 +54,13 @@ describe('sizes', { concurrency: false }, () => {
     assert.equal(await root.message('DELETE FROM l.t WHERE id >= 50000'), 'Deleted 50000 row(s)');
     assert.equal(await root.value('SELECT COUNT(*) FROM l.t'), '50000');
   });
-  test('one bad row undoes a large statement', async () => {
+  test('one duplicate key rolls back a large INSERT', async () => {
     await root.fail('INSERT INTO l.t VALUES ' +
         Array.from({ length: 5000 }, (_, k) => `(${k === 4999 ? 7 : 200_000 + k}, 'x', 1)`).join(','),
       'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
     assert.equal(await root.value('SELECT COUNT(*) FROM l.t WHERE id >= 200000'), '0');
   });
-  test('a large cell', async () => {
+  test('a large text value is stored and returned unchanged', async () => {
     const text = 'ab\u00e9\u{1f600}'.repeat(80_000);
     await root.ok(`INSERT INTO l.t VALUES (-1, '${text}', 1)`);
     assert.equal(await root.value('SELECT v FROM l.t WHERE id = -1'), text);
@@ -68,14 +68,14 @@ describe('sizes', { concurrency: false }, () => {
       (await root.ok('SELECT length(v) FROM l.t WHERE id = -1')).rows![0][0]);
     await root.ok('DELETE FROM l.t WHERE id = -1');
   });
-  test('many statements in one request', async () => {
+  test('a request may contain 2,000 statements but not 10,001', async () => {
     const results = await root.all(Array.from({ length: 2000 }, (_, i) => `SELECT ${i}`).join(';'));
     assert.equal(results.length, 2000);
     assert.deepEqual(results[1999].rows, [['1999']]);
     await root.fail(';'.repeat(10) + Array.from({ length: 10_001 }, () => 'SELECT 1').join(';'));
     await alive('many statements');
   });
-  test('depth and length of expressions', { timeout: 120_000 }, async () => {
+  test('very deep or long expressions cause no crash, internal error or hang', { timeout: 120_000 }, async () => {
     const deep: [string, string][] = [
       ['parentheses', `SELECT ${'('.repeat(50_000)}1${')'.repeat(50_000)}`],
       ['open parentheses', `SELECT ${'('.repeat(200_000)}`],
@@ -151,12 +151,12 @@ describe('sizes', { concurrency: false }, () => {
     }
     assert.deepEqual(wrong, []);
   });
-  test('long IN lists', async () => {
+  test('IN and NOT IN accept a list of 20,000 values', async () => {
     const list = Array.from({ length: 20_000 }, (_, i) => i * 2).join(',');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id IN (${list})`), '20000');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id NOT IN (${list})`), '30000');
   });
-  longTest('a slow statement is ended, others go on meanwhile', { timeout: 60_000 }, async () => {
+  longTest('a slow statement times out without blocking other statements', { timeout: 60_000 }, async () => {
     const started = Date.now();
     const slow =
       root.fail('SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = \'x\'', 'SQL_EXECUTION_ERROR', /time|cancel/i);
@@ -164,13 +164,13 @@ describe('sizes', { concurrency: false }, () => {
     while (Date.now() - started < 2000) {
       await root.ok('SELECT v FROM l.t WHERE id = 5');
       others++;
-      await sleep(5); // leaves the processor to the slow statement
+      await sleep(5); // Yields the CPU to the slow statement.
     }
     assertTiming(others > 100, `only ${others} short statements in two seconds during a slow one`);
     await slow;
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });
-  test('a client that leaves ends its statement', { timeout: 60_000 }, async () => {
+  test('a client disconnect cancels the running statement', { timeout: 60_000 }, async () => {
     const calm =
       await Server.start({ config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 } });
     try {
@@ -188,13 +188,13 @@ describe('sizes', { concurrency: false }, () => {
       setTimeout(() => leave.abort(), 500);
       await gone;
       const started = Date.now();
-      await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)'); // the only query thread is free again
+      await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)'); // Needs the only query thread to be free.
       assert.ok(Date.now() - started < 8000, `${Date.now() - started} ms`);
     } finally {
       await calm.stop();
     }
   });
-  test('too much memory is an error', { timeout: 60_000 }, async () => {
+  test('a query that needs too much memory does not crash the server', { timeout: 60_000 }, async () => {
     for (const sql of ['SELECT string_agg(repeat(v, 500), \',\') FROM l.t',
       "SELECT length(string_agg(repeat('x', 10000), '')) FROM l.t",
       'SELECT COUNT(*) FROM (SELECT DISTINCT repeat(v, 200) || id AS x FROM l.t) q']) {
@@ -203,11 +203,11 @@ describe('sizes', { concurrency: false }, () => {
       await alive(sql);
     }
   });
-  test('the length of a request is that of its body, whatever else has one', async () => {
+  test('the x-decoded-content-length header does not override the length of the body', async () => {
     const long = { sql: `SELECT length('${'x'.repeat(100_000)}')` };
     assert.equal((await root.post('/v1/api/sql', long, { 'x-decoded-content-length': '5' })).status, 200);
   });
-  test('each limit says which it is', { timeout: 60_000 }, async () => {
+  test('the error for an exceeded limit names that limit', { timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED')");
     const limits: [sql: string, code: string, message: RegExp, params?: unknown[]][] = [
       [
@@ -260,13 +260,13 @@ describe('sizes', { concurrency: false }, () => {
     await root.fail('UPDATE l.s SET v = v || v WHERE id = 1', 'SQL_EXECUTION_ERROR', /row is too large/);
     assert.equal(await root.value('SELECT length(v) FROM l.s'), 16_000_000);
   });
-  test('two hundred thousand rows in one VALUES', { timeout: 60_000 }, async () => {
+  test('one VALUES list may contain 200,000 rows', { timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.one (v INT) WITH (TYPE='USER')");
     assert.equal(
       await root.message(`INSERT INTO l.one VALUES ${Array(200_000).fill('(1)').join(',')}`), 'Inserted 200000 row(s)');
     assert.equal(await root.value('SELECT SUM(v) FROM l.one'), '200000');
   });
-  test('statements that a program has written', async () => {
+  test('long machine-generated statements succeed unless they are nested too deeply', async () => {
     await root.all(`CREATE TABLE l.j (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED');
       INSERT INTO l.j VALUES (1, 'x')`);
     const value = async (sql: string) => (await root.all(`SET statement_timeout = '1min'; ${sql}`))[1]!.rows![0]![0];
@@ -285,7 +285,7 @@ describe('sizes', { concurrency: false }, () => {
     const calls = `${many(9000, () => 'lower(')}'x'${many(9000, () => ')')}`;
     await root.fail(`SELECT ${calls}`, 'INVALID_SQL', /nested too deeply/);
   });
-  test('views on views', async () => {
+  test('views can be nested up to 32 levels', async () => {
     let depth = 0;
     for (; depth < 100; depth++) {
       const reply = await root.sql(`CREATE VIEW l.v${depth} AS SELECT * FROM ${depth ? `l.v${depth - 1}` : 'l.t'}`);
@@ -296,7 +296,7 @@ describe('sizes', { concurrency: false }, () => {
     }
     assert.equal(depth, 32);
     assert.equal(await root.value('SELECT COUNT(*) FROM l.v31'), await root.value('SELECT COUNT(*) FROM l.t'));
-    // one that doubles at each level
+    // Each of these views references the previous one twice, so the expanded query doubles at each level.
     for (let i = 0; i < 20; i++) {
       const reply = await root.sql(
         `CREATE VIEW l.d${i} AS SELECT a.id FROM ${i ? `l.d${i - 1} a JOIN l.d${i - 1} b` : 'l.t a JOIN l.t b'}` +
@@ -308,7 +308,7 @@ describe('sizes', { concurrency: false }, () => {
     }
     await alive('views that double');
   });
-  test('a STREAM table is emptied as fast as it is filled', async () => {
+  test('deleting the rows of a STREAM table is about as fast as inserting them', async () => {
     const start = performance.now();
     await root.ok("CREATE TABLE l.signs (id BIGINT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, " +
       'MAX_BUFFER = 100000)');
@@ -322,11 +322,11 @@ describe('sizes', { concurrency: false }, () => {
     assertTiming(took < 3 * (filled - start), `${took} ms, after ${filled - start} ms for its rows`);
     assert.equal(await root.value("SELECT string_agg(id::TEXT, ' ' ORDER BY id) FROM l.signs"), '1 3 5 7 9');
   });
-  test('a stranger who takes all connections does not end the writes of others', async () => {
+  test('unauthenticated clients that use up all connections do not make writes fail', async () => {
     const wrapper = ['prlimit', '--nofile=256'];
     const few = await Server.start({ wrapper, config: { 'storage.write_buffer_bytes': 4194304 } });
     const ben = few.root();
-    const agent = new Agent({ keepAlive: true, maxSockets: 1 }); // he keeps his connection
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 }); // Reuses a single connection.
     const headers = { 'content-type': 'application/json', authorization: `Bearer ${ben.token}` };
     const insert = (sql: string) => new Promise<number>((done, fail) =>
       request(`${few.url}/v1/api/sql`, { method: 'POST', agent, headers }, (reply) =>
@@ -337,7 +337,7 @@ describe('sizes', { concurrency: false }, () => {
     const strangers = Array.from({ length: 300 }, () =>
       connect(few.port, '127.0.0.1').on('error', () => undefined).on('close', () => refused++));
     await eventually(() => assert.ok(refused > 100, `${refused} of 300 were refused`));
-    for (let i = 0; i < 12; i++) { // which begin new files of the store
+    for (let i = 0; i < 12; i++) { // These inserts force the store to open new files.
       assert.equal(await insert('INSERT INTO l.t SELECT i, repeat(md5(i::TEXT), 30) FROM ' +
         `generate_series(${i * 1000}, ${i * 1000 + 999}) g(i)`), 200);
     }
@@ -346,13 +346,14 @@ describe('sizes', { concurrency: false }, () => {
     await eventually(() => ben.ok('SELECT 1'));
     await few.stop();
   });
-  test('while little memory is left queries are refused, and writes go on', { skip: isSanitized }, async () => {
+  test('under memory pressure, large queries fail and writes succeed', { skip: isSanitized }, async () => {
     const scarce = await Server.start();
     const ben = scarce.root();
     const limit = (bytes: string) => spawnSync('prlimit', ['--pid', String(scarce.pid), `--data=${bytes}`]);
     const hungry = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM generate_series(1, 1000) g(i)";
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
-    await ben.ok('SELECT sum(i) FROM generate_series(1, 10) g(i)'); // what DuckDB takes to begin with
+    // Loads DuckDB, so that the baseline includes its memory.
+    await ben.ok('SELECT sum(i) FROM generate_series(1, 10) g(i)');
     const used = Number(/VmData:\s+(\d+)/.exec(readFileSync(`/proc/${scarce.pid}/status`, 'utf8'))![1]) * 1024;
     assert.equal(limit(`${Math.round(used * 1.3)}:`).status, 0);
     const { error, http } = await ben.sql(hungry);
@@ -365,7 +366,7 @@ describe('sizes', { concurrency: false }, () => {
     assert.equal(await ben.value(hungry), 32_000_000);
     await scarce.stop();
   });
-  test('the memory of a query is bounded, whatever takes it',
+  test('the memory of a query is bounded for every kind of allocation',
     { timeout: 120_000, skip: underTsan && 'gigabytes are written for it' }, async () => {
       const peak = () =>
         Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;

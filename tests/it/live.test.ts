@@ -1,6 +1,6 @@
-// Live queries message by message: shapes, options, refusals, limits, expiry. live_oracle.test.ts compares copies with
-// fresh reads under random statements, live_resume.test.ts breaks off everywhere, live_control.test.ts has what happens
-// from outside.
+// Tests the individual messages of live queries: formats, options, errors, limits and expiry. live_oracle.test.ts
+// compares subscribers' rows with SELECT results under random statements, live_resume.test.ts disconnects after every
+// message, and live_control.test.ts covers schema changes and administrative actions.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -27,7 +27,7 @@ after(async () => {
   await server.stop();
 });
 
-test('a reader that does not read is neither skipped nor kept in memory', async () => {
+test('a subscriber that stops reading catches up without losing changes', async () => {
   const socket = await Socket.open(alice, { path: '/v1/ws?compress=false' });
   const copy = new Copy(alice, 'slow', 'SELECT id, b FROM l.pool');
   await copy.connect(socket);
@@ -39,7 +39,7 @@ test('a reader that does not read is neither skipped nor kept in memory', async 
   }
   await bob.ok('DELETE FROM l.pool WHERE id BETWEEN 5000100 AND 5000199');
   await bob.ok("UPDATE l.pool SET b = 'short' WHERE id BETWEEN 5000200 AND 5000299");
-  copy.resumed = true; // catch-up is a resume that the server does by itself
+  copy.resumed = true; // Catch-up is a resume that the server starts by itself.
   socket.ws.resume();
   await eventually(
     async () => assert.deepEqual(copy.snapshot(), canonical(await alice.objects('SELECT id, b, _seq FROM l.pool'))),
@@ -48,7 +48,7 @@ test('a reader that does not read is neither skipped nor kept in memory', async 
   await bob.ok('DELETE FROM l.pool WHERE id >= 5000000');
 });
 
-test('a range of ids, bytes or addresses gets each row in it', async () => {
+test('a range filter on a UUID, BYTES or INET column receives every matching row', async () => {
   await root.message("CREATE TABLE l.keys (id INT PRIMARY KEY, u UUID, b BYTES, ip INET) WITH (TYPE='SHARED')");
   const socket = await Socket.open(alice);
   const ranges = { u: "'80000000-0000-0000-0000-000000000000'", b: "X'80'", ip: "'128.0.0.0'" };
@@ -81,7 +81,7 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok('DELETE FROM l.m WHERE TRUE');
   };
 
-  test('ack, batch, insert, update, delete', async () => {
+  test('the ack, batch, insert, update and delete messages have the expected fields', async () => {
     await clear();
     await alice.ok("INSERT INTO l.m VALUES (1, 'hi', 5)");
     socket.subscribe('a', 'SELECT * FROM l.m', {});
@@ -111,7 +111,7 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok("INSERT INTO l.m VALUES (2, 'x', NULL)");
     await alice.ok("UPDATE l.m SET body = 'y' WHERE id = 2");
     await alice.ok('UPDATE l.m SET body = NULL WHERE id = 2');
-    await alice.ok('UPDATE l.m SET body = NULL WHERE id = 2'); // changes nothing
+    await alice.ok('UPDATE l.m SET body = NULL WHERE id = 2'); // This update does not change the row.
     await alice.ok('DELETE FROM l.m WHERE id = 2');
     const [ins, upd, nul, del] = (await socket.take(6, 'a')).slice(2) as Change[];
     const seq = (m: Change) => (m.rows ?? m.old_values)![0]._seq as string;
@@ -136,7 +136,7 @@ describe('messages', { concurrency: false }, () => {
     socket.unsubscribe('a');
   });
 
-  test('a projection shows its columns, the key and _seq, nothing else', async () => {
+  test('a projection contains only the selected columns, the primary key and system columns', async () => {
     await clear();
     socket.subscribe('p', 'SELECT body FROM l.m', {});
     await socket.take(2, 'p');
@@ -159,7 +159,7 @@ describe('messages', { concurrency: false }, () => {
     socket.unsubscribe('p');
   });
 
-  test('only a whole primary key is flagged as one', async () => {
+  test('columns have the pk flag only if the whole primary key is selected', async () => {
     await root.message("CREATE TABLE l.pair (a INT, b INT, PRIMARY KEY (a, b)) WITH (TYPE='USER')");
     socket.subscribe('half', 'SELECT a FROM l.pair', {});
     socket.subscribe('both', 'SELECT b, a FROM l.pair', {});
@@ -168,7 +168,7 @@ describe('messages', { concurrency: false }, () => {
     assert.deepEqual(await flags('both'), ['pk,nn', 'pk,nn', 'nn,uq']);
   });
 
-  test('leaving the filter is a delete, entering it an insert', async () => {
+  test('a row that leaves the filter is sent as a delete, and one that enters it as an insert', async () => {
     await clear();
     socket.subscribe('f', "SELECT * FROM l.m WHERE n > 10", {});
     await socket.take(2, 'f');
@@ -187,7 +187,7 @@ describe('messages', { concurrency: false }, () => {
     socket.unsubscribe('f');
   });
 
-  test('without options: no snapshot', async () => {
+  test('a subscription without options receives no initial rows', async () => {
     socket.subscribe('n', 'SELECT * FROM l.m');
     const [ack] = (await socket.take(1, 'n')) as [Ack];
     assert.equal(ack.batch_control.status, 'ready');
@@ -201,7 +201,7 @@ describe('messages', { concurrency: false }, () => {
     socket.unsubscribe('n2');
   });
 
-  test('flush_events: who asks is told when rows of the partition move to a storage, nobody else', async () => {
+  test('a flush event is sent only to subscribers of the flushed partition that set flush_events', async () => {
     await clear();
     const sql = {
       asks: 'SELECT id, body FROM l.m',
@@ -228,7 +228,8 @@ describe('messages', { concurrency: false }, () => {
       rest, { type: 'change', subscription_id: 'asks', change_type: 'flush', table: 'l.m', _seq: highest });
     assert.ok(Number(row_count) >= 2);
     await socket.find((m) => isFlush(m) && m.subscription_id === 'counts', from);
-    await alice.ok("INSERT INTO l.m (id, body) VALUES (73, 'z')"); // goes the same way, behind it
+    // This change is delivered after any pending flush event, so its arrival shows that no more events are coming.
+    await alice.ok("INSERT INTO l.m (id, body) VALUES (73, 'z')");
     await socket.find((m) => m.subscription_id === 'quiet' && JSON.stringify(m).includes('"73"'), from);
     assert.deepEqual(
       socket.messages.slice(from).filter(isFlush).map((m) => m.subscription_id).sort(), ['asks', 'counts']);
@@ -245,7 +246,7 @@ describe('messages', { concurrency: false }, () => {
       String((await socket.find((m) => m.type === 'error', refused)).message), /"flush_events" must be true or false/);
   });
 
-  test('last_rows, batch_size, from', async () => {
+  test('the last_rows, batch_size and from options select the initial rows', async () => {
     await clear();
     await alice.ok(
       `INSERT INTO l.m VALUES ${Array.from({ length: 25 }, (_, i) => `(${100 + i}, 'r', ${i})`).join(', ')}`);
@@ -286,10 +287,10 @@ describe('messages', { concurrency: false }, () => {
         assert.deepEqual(
           flat(socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[])
             .slice(-15),
-          range(10, 24), text); // a number may have been rounded: then some come again
+          range(10, 24), text); // A numeric cursor may be rounded, which repeats some rows.
       }
     }
-    // from wins over last_rows
+    // The `from` option takes precedence over `last_rows`.
     socket2.send(
       `{"type":"subscribe","subscription":{"id":"both","sql":"SELECT * FROM l.m","options":{"from":"${tenth}` +
       '","last_rows":1}}}');
@@ -302,7 +303,7 @@ describe('messages', { concurrency: false }, () => {
     assert.deepEqual(empty.map((b) => b.rows), [[]], 'an empty batch is sent too');
   });
 
-  test('resume tells of deletions and of rows that left the filter', async () => {
+  test('a resume reports deleted rows and rows that stopped matching the filter', async () => {
     await clear();
     await alice.ok("INSERT INTO l.m VALUES (1, 'stay', 1), (2, 'go', 1), (3, 'leave', 1)");
     const copy = new Copy(alice, 'res', 'SELECT * FROM l.m WHERE n = 1');
@@ -323,7 +324,7 @@ describe('messages', { concurrency: false }, () => {
     copy.disconnect();
   });
 
-  test('other forms of the query', async () => {
+  test('quoted names, qualified columns and SUBSCRIBE TO are accepted', async () => {
     const good = [
       'select * from l.m;', 'SELECT * FROM "l"."m"', 'SELECT l.m.body FROM l.m WHERE l.m.n = 1',
       "SELECT * FROM l.m WHERE body = CURRENT_USER()", 'SUBSCRIBE TO l.m WHERE n = 1'
@@ -336,7 +337,7 @@ describe('messages', { concurrency: false }, () => {
     }
   });
 
-  test('a transaction is told after its end, in its order, or not at all', async () => {
+  test('the changes of a transaction are sent in order after COMMIT, and never after a rollback', async () => {
     await clear();
     await alice.ok("INSERT INTO l.m VALUES (1, 'one', 1)");
     const copy = new Copy(alice, 'tx', 'SELECT * FROM l.m');
@@ -364,7 +365,7 @@ describe('messages', { concurrency: false }, () => {
       "INSERT INTO l.gone (id, a) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET a = 2", undefined, /ON CONFLICT/);
   });
 
-  test('a result that is kept as a whole: complete rows, old and new, and everything again when resumed', async () => {
+  test('a materialized result sends complete old and new rows, and is sent again in full on resume', async () => {
     await clear();
     await alice.ok("INSERT INTO l.m VALUES (1, 'x', 1), (2, 'x', 1), (3, 'y', 2)");
     const queries: [sql: string, keys: string[]][] = [
@@ -407,7 +408,7 @@ describe('messages', { concurrency: false }, () => {
     }
   });
 
-  test('columns of one name are told apart', async () => {
+  test('duplicate column names are made unique', async () => {
     for (const [i, sql] of ['SELECT body AS x, n AS x FROM l.m', 'SELECT body AS x, n AS x FROM l.m LIMIT 3']
       .entries()) {
       socket.subscribe(`c${i}`, sql, {});
@@ -417,7 +418,7 @@ describe('messages', { concurrency: false }, () => {
     }
   });
 
-  test('refusals', async () => {
+  test('invalid subscriptions are rejected with an error code', async () => {
     const bad: [string, string[]][] = [
       ['SELECT * FROM m', ['INVALID_SQL', 'NOT_FOUND']],
       ['SELECT * FROM l.none', ['NOT_FOUND']],
@@ -450,7 +451,7 @@ describe('messages', { concurrency: false }, () => {
     assert.equal(socket.closed, undefined, 'the connection stays');
   });
 
-  test('shared tables by access level, system tables for admins', async () => {
+  test('subscribing requires access to a SHARED table, and an administrator role for a system table', async () => {
     await root.message("CREATE TABLE l.priv (id INT PRIMARY KEY) WITH (TYPE='SHARED')");
     await root.message("CREATE TABLE l.pub (id INT PRIMARY KEY) WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')");
     const carol = await server.createUser('carol');
@@ -465,7 +466,7 @@ describe('messages', { concurrency: false }, () => {
     await s.close();
   });
 
-  test('limits per connection and per user', async () => {
+  test('subscriptions are limited per connection and per user', async () => {
     const small = await Server.start(
       { config: { 'websocket.max_subscriptions_per_connection': 3, 'rate_limit.max_subscriptions_per_user': 5 } });
     try {
@@ -498,14 +499,14 @@ describe('messages', { concurrency: false }, () => {
     }
   });
 
-  test('expiry and a full buffer are deletes', async () => {
+  test('STREAM rows that expire or are evicted from a full buffer are sent as deletes', async () => {
     await root.message("CREATE TABLE l.ttl (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=1)");
     await root.message('CREATE STREAM TABLE l.ring (id INT) RETENTION 600 MAX_BUFFER 5');
     const ttl = new Copy(alice, 'ttl', 'SELECT * FROM l.ttl', '_seq');
     const ring = new Copy(alice, 'ring', 'SELECT * FROM l.ring', '_seq');
     await ttl.connect();
     await ring.connect();
-    ttl.keepHistory = true; // the rows can expire before the test reads the copy
+    ttl.keepHistory = true; // The rows can expire before the test reads the copy.
     const begun = performance.now();
     await alice.ok("INSERT INTO l.ttl VALUES (1, 'a'), (2, 'b')");
     const inserted = () => (ttl.history as Change[]).filter((m) => m.change_type === 'insert').flatMap((m) => m.rows!);
@@ -524,7 +525,7 @@ describe('messages', { concurrency: false }, () => {
     ring.disconnect();
   });
 
-  test('a row leaves when its time has come', async () => {
+  test('a filter on NOW() is reevaluated as time passes', async () => {
     await root.message("CREATE TABLE l.recent (id INT PRIMARY KEY, at TIMESTAMP DEFAULT NOW()) WITH (TYPE='USER')");
     const s = await Socket.open(alice);
     const recent = "SELECT id FROM l.recent WHERE at > NOW() - INTERVAL '1 second'";
@@ -543,7 +544,7 @@ describe('messages', { concurrency: false }, () => {
     await s.close();
   });
 
-  test('a STREAM row takes the place of the older one with its key', async () => {
+  test('a STREAM row replaces the older row with the same key', async () => {
     await root.message("CREATE TABLE l.beats (id INT PRIMARY KEY, n INT) WITH (TYPE='STREAM', TTL_SECONDS=2)");
     const s = await Socket.open(alice);
     s.subscribe('beats', 'SELECT * FROM l.beats', {});
@@ -555,14 +556,14 @@ describe('messages', { concurrency: false }, () => {
     const changes = () => s.messages.filter((m) => m.type === 'change') as Change[];
     await eventually(() => assert.equal(changes().length, 8), 8000);
     assert.deepEqual(changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]), [
-      ['insert', 0, undefined], ['update', 1, 0], ['update', 2, 1], // each stays for two seconds more
+      ['insert', 0, undefined], ['update', 1, 0], ['update', 2, 1], // Each replacement restarts the two-second TTL.
       ['insert', 7, undefined], ['update', 3, 2], ['update', 8, 7],
       ['delete', undefined, 3], ['delete', undefined, 8],
     ]);
     await s.close();
   });
 
-  test('ALTER and DROP under a subscription', async () => {
+  test('ALTER TABLE updates or ends a subscription, and DROP TABLE ends it', async () => {
     await root.message("CREATE TABLE l.alt (id INT PRIMARY KEY, a TEXT, b TEXT) WITH (TYPE='USER')");
     const s = await Socket.open(alice);
     s.subscribe('all', 'SELECT * FROM l.alt', {});
@@ -590,7 +591,7 @@ describe('messages', { concurrency: false }, () => {
     await s.close();
   });
 
-  test('system.live and KILL LIVE QUERY', async () => {
+  test('system.live lists a subscription, and KILL LIVE QUERY ends it', async () => {
     const s = await Socket.open(bob);
     s.subscribe('watch-me', 'SELECT * FROM l.m', {});
     await s.take(2, 'watch-me');
@@ -612,7 +613,7 @@ describe('messages', { concurrency: false }, () => {
       async () => assert.equal(await root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'bob'"), '0'));
   });
 
-  test('a dropped user loses the connection', async () => {
+  test('DROP USER sends an error to the user or closes the connection', async () => {
     const eve = await server.createUser('eve');
     const s = await Socket.open(eve);
     s.subscribe('x', 'SELECT * FROM l.m', {});

@@ -1,5 +1,5 @@
-// What happens to subscriptions from outside: tables that change or go, users that may no longer, administrators who
-// look or end them.
+// Tests how external events affect subscriptions: tables that are altered or dropped, users who lose their permissions,
+// and administrators who inspect or kill subscriptions.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -28,7 +28,7 @@ async function equal(copy: Copy): Promise<void> {
   });
 }
 
-describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, () => {
+describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: false }, () => {
   const changes: { name: string; sql: string[] }[] = [
     { name: 'a new column', sql: ['ADD COLUMN c INT'] },
     { name: 'a new column with a default', sql: ['ADD COLUMN c INT DEFAULT 7'] },
@@ -40,7 +40,7 @@ describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, ()
   ];
   for (const [type, key, away] of [['USER', 'PRIMARY KEY', false], ['SHARED', '', true]] as const) {
     for (const { name, sql } of changes) {
-      test(`${name}, ${away ? 'while away' : 'while connected'}`, async (t) => {
+      test(`${name}, ${away ? 'while disconnected' : 'while connected'}`, async (t) => {
         await root.all('DROP TABLE IF EXISTS o.t');
         await root.message(`CREATE TABLE o.t (id INT ${key}, a INT, b TEXT) WITH (TYPE = '${type}')`);
         await alice.ok("INSERT INTO o.t VALUES (1, 1, 'x'), (2, 2, 'y'), (3, NULL, NULL)");
@@ -68,7 +68,7 @@ describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, ()
     }
   }
 
-  test('a table that was dropped and made again while away', async () => {
+  test('a table that is dropped and recreated while disconnected', async () => {
     await root.all("DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER')");
     await alice.ok('INSERT INTO o.t VALUES (1, 1), (2, 2)');
     const copy = new Copy(alice, 's', 'SELECT * FROM o.t');
@@ -82,7 +82,7 @@ describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, ()
   });
 
   for (const when of ['are there', 'come']) {
-    test(`a hundred subscriptions that ${when} while a table changes thirty times: nobody is dropped`, async (t) => {
+    test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, async (t) => {
       await root.all(
         "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')");
       await alice.ok(`INSERT INTO o.t SELECT i, i % 10, 'x' FROM generate_series(0, 59) AS g(i)`);
@@ -106,7 +106,7 @@ describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, ()
   }
 });
 
-test('queries that run while their table changes all succeed', async () => {
+test('statements succeed while their table is being altered', async () => {
   await root.all(
     "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')");
   await root.ok("INSERT INTO o.t SELECT i, i, 'x' FROM generate_series(0, 49) AS g(i)");
@@ -134,7 +134,7 @@ test('queries that run while their table changes all succeed', async () => {
   copy.disconnect();
 });
 
-test('a view under subscriptions may be replaced', async () => {
+test('subscriptions follow a view that is replaced', async () => {
   await root.all(
     "CREATE TABLE o.v (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER'); CREATE VIEW o.some AS SELECT id FROM o.v " +
     "WHERE a > 1");
@@ -154,7 +154,7 @@ test('a view under subscriptions may be replaced', async () => {
   copies.forEach((copy) => copy.disconnect());
 });
 
-test('equal queries of two people: each has what is theirs', async () => {
+test('two users with identical queries each receive only their own rows', async () => {
   await root.all("CREATE TABLE o.mine (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER'); CREATE TABLE o.ours (id INT " +
     "PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
   const bob = await server.createUser('bob', 'service');
@@ -187,7 +187,7 @@ test('equal queries of two people: each has what is theirs', async () => {
   }
 });
 
-test('a result that is kept as a whole is worked out at most every live.reevaluate_min_interval_ms', async () => {
+test('a materialized result is reevaluated at most once per live.reevaluate_min_interval_ms', async () => {
   const patient = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 400 } });
   try {
     const owner = patient.root();
@@ -207,7 +207,7 @@ test('a result that is kept as a whole is worked out at most every live.reevalua
   }
 });
 
-describe('subscriptions end with a reason', { concurrency: false }, () => {
+describe('a subscription that the server ends receives the reason', { concurrency: false }, () => {
   let socket: Socket;
   let eve: Client;
   before(async () => {
@@ -229,14 +229,14 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
     assert.equal(m.code, code, JSON.stringify(m));
     assert.match(m.message as string, reason);
     assert.equal(await root.value(`SELECT count(*) FROM system.live WHERE subscription_id = '${id}'`), '0');
-    // the connection and its other subscriptions go on
+    // The connection and its other subscriptions keep working.
     const from = socket.messages.length;
     await eve.ok('INSERT INTO o.stays VALUES (1) ON CONFLICT DO NOTHING');
     await eve.ok('DELETE FROM o.stays WHERE id = 1');
     await socket.find((x) => x.subscription_id === 'stays' && x.type === 'change', from);
   };
 
-  test('a dropped table', async () => {
+  test('the table is dropped', async () => {
     await root.message("CREATE TABLE o.gone (id INT PRIMARY KEY, a INT) WITH (TYPE = 'SHARED')");
     await subscribed('table', 'SELECT * FROM o.gone');
     await subscribed('filter', 'SELECT id FROM o.gone WHERE a = 3');
@@ -244,13 +244,13 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
     await ended('table', 'NOT_FOUND', /o\.gone/);
     await ended('filter', 'NOT_FOUND', /o\.gone/);
   });
-  test('a dropped namespace', async () => {
+  test('the namespace is dropped', async () => {
     await root.all("CREATE NAMESPACE p; CREATE TABLE p.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     await subscribed('namespace', 'SELECT * FROM p.t');
     await root.message('DROP NAMESPACE p CASCADE');
     await ended('namespace', 'NOT_FOUND', /p\.t/);
   });
-  test('a dropped column that the query names', async () => {
+  test('a column that the query uses is dropped', async () => {
     await root.message("CREATE TABLE o.col (id INT PRIMARY KEY, a INT, b INT) WITH (TYPE = 'USER')");
     await subscribed('column', 'SELECT id, a FROM o.col');
     await subscribed('condition', 'SELECT id FROM o.col WHERE a > 1');
@@ -258,13 +258,13 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
     await ended('column', 'SCHEMA_CHANGED', /\ba\b/);
     await ended('condition', 'SCHEMA_CHANGED', /\ba\b/);
   });
-  test('a SHARED table that is closed to the reader', async () => {
+  test('the subscriber loses access to a SHARED table', async () => {
     await root.message("CREATE TABLE o.closed (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     await subscribed('closed', 'SELECT * FROM o.closed');
     await root.message('ALTER TABLE o.closed SET ACCESS LEVEL DBA');
     await ended('closed', 'UNAUTHORIZED', /./);
   });
-  test('what a query reads through a view or joins', async () => {
+  test('a joined table or a column used by a view is dropped', async () => {
     await root.all(
       "CREATE TABLE o.base (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER'); CREATE TABLE o.side (id INT " +
       "PRIMARY KEY) WITH (TYPE = 'SHARED')");
@@ -277,7 +277,7 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
     await root.message('ALTER TABLE o.base DROP COLUMN a');
     await ended('view', 'SCHEMA_CHANGED', /view o\.\w+: .*\ba\b/);
   });
-  test('KILL LIVE QUERY ends one, which may be asked for again', async () => {
+  test('KILL LIVE QUERY ends one subscription, and the client can subscribe again', async () => {
     await subscribed('killed', 'SELECT * FROM o.stays WHERE id = 2');
     const id = await root.value("SELECT live_id FROM system.live WHERE subscription_id = 'killed'");
     await eve.fail(`KILL LIVE QUERY '${id}'`, 'PERMISSION_DENIED');
@@ -301,7 +301,7 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
       after(async () => {
         await line.close();
       });
-      test('is told', async () => {
+      test('receives AUTH_REQUIRED', async () => {
         line.subscribe('a', 'SELECT * FROM o.staff', {});
         await line.take(2, 'a');
         await root.message(`ALTER USER '${name}' SET EMAIL '${name}@example.org'`); // which is no reason
@@ -312,7 +312,7 @@ describe('subscriptions end with a reason', { concurrency: false }, () => {
         assert.equal(m.code, 'AUTH_REQUIRED', JSON.stringify(m));
         assert.match(m.message as string, /log in again/);
       });
-      test('sees no more on the same connection', async () => {
+      test('cannot subscribe again on the same connection', async () => {
         const from = line.messages.length;
         line.subscribe('b', 'SELECT * FROM o.staff', {});
         const answer = await Promise.race(
@@ -328,7 +328,7 @@ describe('system.live', { concurrency: false }, () => {
   const row = async (id: string) =>
     (await root.objects(`SELECT * FROM system.live WHERE subscription_id = '${id}'`))[0];
 
-  test('a row for each subscription, with what it was asked and told', async () => {
+  test('has a row for each subscription with its query, options and change count', async () => {
     await root.message("CREATE TABLE o.seen (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER')");
     const socket = await Socket.open(alice);
     socket.subscribe('one', 'SELECT * FROM o.seen WHERE a = 1', { batch_size: 5 });
@@ -371,7 +371,7 @@ describe('system.live', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await row('two'), undefined));
   });
 
-  test('counts in system.stats follow', async () => {
+  test('active_subscriptions in system.stats tracks the number of subscriptions', async () => {
     const figure = async () =>
       Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'active_subscriptions'"));
     const start = await figure();
@@ -410,7 +410,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await line.find((m) => m.type === 'change' && m.subscription_id === id && (m as Change).rows![0].body === body);
   };
 
-  test('reads and follows the rows of that user', async () => {
+  test('a subscription receives the rows and changes of the target user', async () => {
     assert.equal((await first(line, 'a', conversation)).type, 'subscription_ack');
     const batch = (await line.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'a')) as Batch;
     assert.deepEqual(batch.rows.map((row) => row.body), ['hello']);
@@ -423,7 +423,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     const whole = (await line.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'whole')) as Batch;
     assert.deepEqual([String(whole.rows[0].n), whole.rows[0].me], ['1', 'ann']);
   });
-  test('is seen in system.live and in the audit log', async () => {
+  test('the subscription appears in system.live and in the audit log', async () => {
     const [row] = await root.objects("SELECT user_id, query FROM system.live WHERE subscription_id = 'a'");
     assert.deepEqual(row, { user_id: 'helper', query: conversation });
     await eventually(async () => {
@@ -432,14 +432,14 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
       assert.deepEqual(entries, [{ details: 'subscribe', ip_address: '127.0.0.1' }]);
     });
   });
-  test('goes on after ALTER TABLE and a new password', async () => {
+  test('the subscription survives ALTER TABLE and a password change', async () => {
     await root.message('ALTER TABLE o.talk ADD COLUMN seen BOOLEAN');
     await root.message("ALTER USER 'ann' SET PASSWORD 'Another-Long-8!'");
     await root.ok("EXECUTE AS USER 'ann' (INSERT INTO o.talk (id, room, body) VALUES (50, 1, 'still here'))");
     await line.find(
       (m) => m.type === 'change' && m.subscription_id === 'a' && (m as Change).rows![0].body === 'still here');
   });
-  test('is refused to who may not, and for who is not there', async () => {
+  test('a caller without permission and an unknown target user are rejected', async () => {
     const plain = await Socket.open(await server.createUser('plain'));
     for (const target of ['ann', 'nobody']) {
       const refused = await first(plain, target, `EXECUTE AS USER '${target}' (SELECT * FROM o.talk)`);
@@ -451,11 +451,11 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     assert.equal((await first(line, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
     const unknown = await first(line, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
     assert.deepEqual([unknown.code, unknown.message], ['NOT_FOUND', "EXECUTE AS USER: user 'nobody' does not exist"]);
-    // a SHARED table is read as that user may
+    // A SHARED table is read with the permissions of the target user.
     await root.message("CREATE TABLE o.inner (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
     assert.equal((await first(line, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
   });
-  test('ends with the right to it', async () => {
+  test('the subscription ends when the caller may no longer act as the target user', async () => {
     const ended = async (socket: Socket, id: string, cause: string, code = 'UNAUTHORIZED') => {
       const from = socket.messages.length;
       await root.message(cause);
@@ -495,7 +495,7 @@ describe('limits', { concurrency: false }, () => {
   };
   const nobody = () => eventually(async () => assert.equal(await owner.value('SELECT count(*) FROM system.live'), '0'));
 
-  test('what is refused, replaced or cut off does not count', async () => {
+  test('rejected, replaced and disconnected subscriptions do not count against the limits', async () => {
     for (let round = 0; round < 5; round++) {
       const [a, b] = [await Socket.open(owner), await Socket.open(owner)];
       for (let i = 0; i < 6; i++) {
@@ -515,7 +515,7 @@ describe('limits', { concurrency: false }, () => {
     }
   });
 
-  test('who has as many as a user may can replace them', async () => {
+  test('a user at the subscription limit can still replace subscriptions', async () => {
     const [a, b] = [await Socket.open(owner), await Socket.open(owner)];
     for (const [socket, id] of [[a, '1'], [a, '2'], [b, '1'], [b, '2']] as const) {
       assert.equal(await ask(socket, id), 'subscription_ack');

@@ -1,9 +1,9 @@
-// kill -9 of the server under 50 subscribers and 8 writers, again and again. What is checked of every subscriber:
-//   - it is told of each version once and in the order of _seq, from the first round to the last, whatever was killed
-//   in between
-//   - while it is connected no version is left out; a resume may merge what a row went through, never its last state
-//   - it was told of nothing that the database does not have after the restart
-// and of the writers: what was acknowledged is there.
+// Repeatedly kills the server with SIGKILL while 50 subscribers and 8 writers are active. Every acknowledged write must
+// survive, and the following must hold for every subscriber:
+//  - It receives each row version at most once and in _seq order, across all crashes.
+//  - It misses no version while it is connected. A resume may skip intermediate versions of a row, but never the
+//    latest one.
+//  - It receives no change that is missing from the database after the restart.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -13,9 +13,9 @@ import { Server } from './lib/server.js';
 import type { Batch, Change, Message } from './lib/ws.js';
 
 const rounds = scaled(3);
-const rowsOfWriter = 60; // at a time
+const rowsOfWriter = 60; // number of rows above which a writer deletes instead of updating
 const random = seeded('live crash');
-const gone = Infinity; // the version of a row that was deleted
+const gone = Infinity; // version number that represents a deleted row
 
 let server: Server;
 let users: Client[];
@@ -35,9 +35,10 @@ after(async () => {
   await server.stop();
 });
 
-// One statement at a time, until the server is gone. Each version of a row has a number and a payload of its own.
+// Runs one statement at a time until the server is killed. Each version of a row has its own number and payload.
 class Writer {
-  readonly rows = new Map<number, number[]>(); // id -> the versions that it may have: two when the answer never came
+  // Maps a row id to its possible versions. There are two if the last write was not acknowledged.
+  readonly rows = new Map<number, number[]>();
   readonly deleted = new Set<number>();
   acked = 0;
   private made = 0;
@@ -83,7 +84,8 @@ class Writer {
       on = id === 0 || random.chance(0.2) ? await this.insert() : await this.change(id, versions[0]);
     }
   }
-  // Takes for certain what the restarted server has.
+  // Compares the rows that the restarted server has with the possible versions, and returns the mismatches. The
+  // versions that were found become the known state.
   check(found: Map<number, number>): string[] {
     const faults: string[] = [];
     for (const [id, versions] of this.rows) {
@@ -110,9 +112,9 @@ class Writer {
 class Subscriber extends Copy {
   readonly faults: string[] = [];
   readonly payloads = new Set<string>();
-  readonly versions = new Map<number, number>(); // the newest told of
+  readonly versions = new Map<number, number>(); // latest version received for each row id
   told = 0;
-  unbroken = false; // connected since before the first write of this round
+  unbroken = false; // true if connected since before the first write of this round
   private last = 0n;
 
   private follow(row: Row, change: string): void {
@@ -133,7 +135,7 @@ class Subscriber extends Copy {
     this.last = seq;
     this.told++;
     if (v !== gone ||
-      known !== 0) { // a resumed client may be told that a row is gone which its filter never let through
+      known !== 0) { // After a resume, a client may receive a delete for a row that never matched its filter.
       this.payloads.add(row.payload as string);
       this.versions.set(id, v);
     }
@@ -147,7 +149,7 @@ class Subscriber extends Copy {
     }
     super.take(m);
   }
-  // Everything that was told of must have been committed.
+  // Returns the faults recorded so far, plus one for each received version that the database does not have.
   check(found: Map<number, number>): string[] {
     const faults = this.faults.splice(0);
     for (const [id, v] of this.versions) {
@@ -174,15 +176,15 @@ function subscribers(): Subscriber[] {
       { keep: false, path: i % 4 === 0 ? '/v1/ws?compress=true' : '/v1/ws?compress=false' }));
 }
 
-// id -> version, of the rows that this client can see.
+// Returns a map from row id to version for the rows of the table that the client can see.
 async function read(client: Client, table: string): Promise<Map<number, number>> {
   return new Map((await client.rows(`SELECT id, v FROM ${table}`)).map((r) => [Number(r[0]), r[1] as number]));
 }
 
-test(`${rounds} rounds of kill -9 with 50 subscribers and 8 writers`, { timeout: 1_100_000 }, async () => {
+test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeout: 1_100_000 }, async () => {
   const writers =
     Array.from({ length: 8 }, (_, i) => new Writer(i, users[i % users.length], i < 5 ? 'c.pool' : 'c.own'));
-  // results that are kept as a whole have no versions: they have to be right when all is quiet
+  // Materialized results have no row versions, so they are only compared with a SELECT while no writer is running.
   const badges = [
     'SELECT writer, count(*) AS n, sum(v) AS total FROM c.pool GROUP BY writer',
     'SELECT id, v FROM c.own ORDER BY v DESC, id LIMIT 5',
@@ -206,7 +208,7 @@ test(`${rounds} rounds of kill -9 with 50 subscribers and 8 writers`, { timeout:
     }
   };
   for (let round = 1; round <= rounds + 1; round++) {
-    // in every other round the writers begin while the subscribers are on their way
+    // In every other round, the writers start while the subscribers are still connecting.
     const first = round % 2 === 1 || round > rounds;
     const connected = Promise.all([...all, ...wholes].map((s) => s.connect()));
     if (first) {
@@ -221,7 +223,7 @@ test(`${rounds} rounds of kill -9 with 50 subscribers and 8 writers`, { timeout:
     await connected;
     const enough = acked() + random.range(20, 250);
     for (const end = Date.now() + 30_000; acked() < enough && Date.now() < end; ) {
-      await sleep(5); // between two looks
+      await sleep(5); // polling interval
     }
     await server.kill();
     await work;

@@ -1,8 +1,9 @@
-// The oracle of live queries: random schemas, statements and subscriptions, clients that come, go, resume from
-// anywhere, read slowly; and at every quiet point each client's rows, kept from messages alone, equal a fresh SELECT.
+// Randomized test of live queries. It generates schemas, statements and subscriptions, while clients connect,
+// disconnect, resume from arbitrary positions and read slowly. After each round of writes, the rows that each client
+// has built from its messages must equal the result of a SELECT.
 //
-// A step is one statement or one thing that a client does. A failure prints the messages that the subscription
-// received since its rows were last correct, and the statements of that time.
+// A step is one statement or one client action. A failure prints the messages that the subscription received since its
+// rows were last correct, and the statements of that period.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from './lib/copy.js';
@@ -13,15 +14,15 @@ import { Server } from './lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from './lib/ws.js';
 
 const steps = scaled(3000);
-const stepsOfWorld = 5000; // then there are other tables
-const stepsOfRound = 400; // between two quiet points
+const stepsOfWorld = 5000; // steps before a new schema is generated
+const stepsOfRound = 400; // steps between two comparisons
 const copiesOfLine = 8;
 
 let server: Server;
 let root: Client;
 let users: Client[];
 before(async () => {
-  // What happens to the disk is another test's subject.
+  // Durability is tested elsewhere, so commits need not be synced.
   server =
     await Server.start({ config: { 'storage.durability': 'async', 'rate_limit.max_subscriptions_per_user': 0 } });
   root = server.root();
@@ -34,7 +35,7 @@ after(async () => {
   await server.stop();
 });
 
-// ---- what happened since the last quiet point ----
+// ---- event log since the last comparison ----
 
 interface Event {
   at: number;
@@ -68,8 +69,8 @@ class Watched extends Copy {
   }
 }
 
-// The shortest useful story: what was said of the rows that are wrong and where the client broke off, and the
-// statements that may have touched them.
+// Returns a short timeline for a failure report: the messages about the incorrect rows, the points at which the client
+// disconnected, and the statements that may have changed those rows.
 function story(copy: Watched, wrong: string[]): string {
   const found = (pattern: RegExp) =>
     wrong.map((text) => pattern.exec(text)?.[1]).filter((x) => x !== undefined) as string[];
@@ -103,7 +104,7 @@ function story(copy: Watched, wrong: string[]): string {
 class Line {
   socket!: Socket;
   copies: Watched[] = [];
-  cutAfter = Infinity; // messages
+  cutAfter = Infinity; // number of messages after which the connection is dropped
   cuts = 0;
   private names = 0;
   private syncs = 0;
@@ -144,7 +145,7 @@ class Line {
     this.socket.handlers.delete(copy.id);
     this.copies.splice(this.copies.indexOf(copy), 1);
   }
-  // Then its copies have all that is committed now.
+  // Waits until the subscriptions of this connection have received every change that is committed now.
   async sync(): Promise<void> {
     const id = ++this.syncs;
     await new Promise<void>((done, fail) => {
@@ -172,13 +173,14 @@ class Line {
 
 const total = { steps: 0, statements: 0, refused: 0, messages: 0, resumes: 0, resyncs: 0, comparisons: 0 };
 
-// ---- one schema and everybody who uses it ----
+// ---- a schema with its writers and subscribers ----
 
 class World {
   readonly faults: string[] = [];
   readonly generator: Generator;
   private readonly lines: Line[] = [];
-  // Nobody has reason to fall behind. Whoever does is told as after a resume.
+  // True while no subscriber is expected to fall behind. A subscriber that falls behind receives merged changes, as it
+  // does after a resume.
   calm = true;
   private writing = 0;
   constructor(
@@ -187,8 +189,8 @@ class World {
   ) {
     this.generator = new Generator(random, namespace);
   }
-  // Often one that somebody asks already, perhaps as another user: the server may share what is equal, and nothing
-  // else.
+  // Returns a query for a new subscription. It often repeats an existing query, possibly of another user, to check that
+  // the server shares state only between equivalent subscriptions.
   query(): Query {
     const others = this.lines.flatMap((line) => line.copies);
     if (others.length > 0 && this.random.chance(0.3)) {
@@ -236,7 +238,7 @@ class World {
     this.calm = false;
     this.lines.forEach((line) => line.copies.forEach((copy) => (copy.resumed = true)));
   }
-  // Those who do not read now fall behind, and go on from storage.
+  // Pauses the slow connections and writes many rows, so that their subscribers have to catch up from storage.
   private async flood(): Promise<void> {
     this.excite();
     const slow = this.lines.filter((line) => line.slow);
@@ -251,7 +253,8 @@ class World {
       total.statements += sql.length;
     }
   }
-  // A key that is there already ends a request. How many statements were tried.
+  // Returns the number of statements that a failed request attempted. Records a fault unless the error is a duplicate
+  // key.
   private refused(reply: Reply, most: number): number {
     const { message, details } = reply.error!;
     total.refused++;
@@ -268,15 +271,16 @@ class World {
     const dice = r.next();
     const copy = line.copies.length > 0 ? r.pick(line.copies) : undefined;
     if (dice < 0.25 || copy === undefined) {
-      line.cutAfter = r.int(25); // wherever that is
+      line.cutAfter = r.int(25); // Drops the connection at an arbitrary message.
     } else if (dice < 0.35) {
       await line.reopen();
     } else if (dice < 0.5 && !copy.asked) {
-      copy.subscribe(); // the same id again replaces, and goes on from what is known
+      copy.subscribe(); // Reusing the id replaces the subscription, which resumes from its cursor.
     } else if (dice < 0.6 && !copy.asked && this.calm) {
       line.remove(copy);
+      // Reuses the id for another query. This is unsafe while an ALTER TABLE may still acknowledge the old query again.
       line.add(
-        copy.id); // the same id for something else; not while an ALTER TABLE may acknowledge the old one once more
+        copy.id);
     } else if (dice < 0.85) {
       line.socket.unsubscribe(copy.id);
       line.remove(copy);
@@ -291,7 +295,7 @@ class World {
   }
   private async alter(copy: Watched): Promise<void> {
     const sql = this.generator.alter(copy.query.over[0]);
-    this.excite(); // those who are loading get the rest of it that way
+    this.excite(); // Subscribers that are still loading receive their remaining rows as in a resume.
     await root.message(sql);
     note(root.user, [sql]);
   }
@@ -324,7 +328,7 @@ class World {
     assert.deepEqual(this.faults.slice(0, 5), []);
   }
 
-  // ---- quiet points ----
+  // ---- comparison with SELECT results ----
 
   private async compare(lines: Line[], user: Client): Promise<void> {
     const copies = lines.flatMap((line) => line.copies);
@@ -345,7 +349,7 @@ class World {
   private fail(copy: Watched, rows: string[], wanted: string[]): never {
     const missing = [...wanted];
     const extra: string[] = [];
-    for (const text of rows) { // equal rows count
+    for (const text of rows) { // Duplicate rows are matched one by one.
       const at = missing.indexOf(text);
       if (at < 0) {
         extra.push(text);
@@ -386,7 +390,7 @@ function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
   return rows.map((row) => JSON.stringify(Object.fromEntries(columns.map((c) => [c.name, row[c.i]])))).sort();
 }
 
-test(`copies equal fresh reads over ${steps} steps`, { timeout: 1_100_000 },
+test(`subscribed rows match SELECT results over ${steps} random steps`, { timeout: 1_100_000 },
   async () => {
     const random = seeded('live oracle');
     const [start, cpu] = [performance.now(), process.cpuUsage()];

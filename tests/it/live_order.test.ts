@@ -1,4 +1,4 @@
-// What an acknowledgement says about ORDER BY is enough to sort the rows as the server does.
+// Tests that the `order` field of a subscription ack lets a client sort the rows exactly as the server does.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client, Row } from './lib/http.js';
@@ -35,9 +35,9 @@ function sort(rows: Row[], order: Order): Row[] {
   return [...rows].sort(compare);
 }
 
-// The query, and the columns that order it: -x is DESC, (x) is hidden.
+// Each case is a query and the sort columns that its ack must report. `-x` means descending, and `(x)` a hidden column.
 const told: [string, string][] = [
-  // followed row by row
+  // Queries that are maintained incrementally, row by row.
   ['SELECT id, name FROM o.t ORDER BY name', 'name'],
   ['SELECT id, name FROM o.t ORDER BY name DESC', '-name'],
   ['SELECT id, name AS n FROM o.t ORDER BY n NULLS FIRST, id', 'n, id'],
@@ -47,7 +47,7 @@ const told: [string, string][] = [
   ['SELECT id, score FROM o.t ORDER BY 2', 'score'],
   ['SELECT name, * FROM o.t ORDER BY 4 DESC', '-score'],
   ['SELECT * FROM o.t WHERE id > 1 ORDER BY _seq DESC', '-_seq'],
-  // run again
+  // Queries that are reevaluated after a change.
   ['SELECT id, name FROM o.t ORDER BY score DESC LIMIT 3', '-(_order_1)'],
   ['SELECT * FROM o.t ORDER BY score LIMIT 4', 'score'],
   ['SELECT * FROM o.t ORDER BY _seq DESC LIMIT 4', '-(_order_1)'],
@@ -62,12 +62,12 @@ const told: [string, string][] = [
   ['SELECT DISTINCT name FROM o.t ORDER BY name DESC', '-name'],
   ['SELECT id FROM o.t UNION SELECT score FROM o.u ORDER BY id DESC', '-id'],
   ['SELECT id, name FROM o.t ORDER BY lower(name) || id LIMIT 9', '(_order_1)'],
-  // no column tells it
+  // Queries whose ack reports no sort columns.
   ['SELECT id, name FROM o.t ORDER BY lower(name)', ''],
   ['SELECT id FROM o.t', ''],
 ];
 
-test('sorted by what it says, rows are as the query returns them', async () => {
+test('sorting by the order in the ack gives the row order of the query', async () => {
   const socket = await Socket.open(root);
   for (const [i, [sql, expected]] of told.entries()) {
     socket.subscribe(`q${i}`, sql, {});
@@ -90,7 +90,7 @@ test('sorted by what it says, rows are as the query returns them', async () => {
   await socket.close();
 });
 
-test('a hidden column changes with its row', async () => {
+test('an update sends the new value of a hidden sort column', async () => {
   const socket = await Socket.open(root);
   socket.subscribe('s', 'SELECT id FROM o.t WHERE id = 5 ORDER BY score', {});
   await socket.take(2, 's');
@@ -100,7 +100,7 @@ test('a hidden column changes with its row', async () => {
   await socket.close();
 });
 
-test('a place that is not in the list is refused', async () => {
+test('an ORDER BY position outside the select list is rejected', async () => {
   const socket = await Socket.open(root);
   socket.subscribe('s', 'SELECT id, name FROM o.t ORDER BY 3', {});
   const refusal = await socket.find((m) => m.type === 'error');

@@ -1,4 +1,4 @@
-// A live query that runs again does so for commits to rows that it has read, and for no others.
+// Tests that a materialized live query is reevaluated only for commits that affect its read set.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -24,7 +24,8 @@ before(async () => {
 });
 after(() => server.stop());
 
-// Amy has every row of `messages`, and those of `secrets` whose room she is a member of.
+// Recreates the test tables. Amy can read every row of `messages`, and the rows of `secrets` in rooms of which she is a
+// member.
 async function makeTables(admin: Client): Promise<void> {
   const columns = 'id INT PRIMARY KEY, room INT, at INT, price DECIMAL(8, 2), body TEXT';
   await admin.all('DROP NAMESPACE IF EXISTS t CASCADE');
@@ -57,7 +58,7 @@ class Watcher {
     await Promise.all(copies.map((copy) => copy.connect(socket)));
     return new Watcher(socket, copies);
   }
-  /** Every copy is what a SELECT answers, once it has been told of all that is committed. */
+  /** Waits until all committed changes have arrived, then asserts that every copy equals the result of its SELECT. */
   async check(since: string): Promise<void> {
     const id = ++Watcher.syncs;
     const from = this.socket.messages.length;
@@ -73,7 +74,7 @@ class Watcher {
   }
 }
 
-// ---- which commits start a run ----
+// ---- commits that trigger a reevaluation ----
 
 const rows = (table: string) =>
   `INSERT INTO t.${table} SELECT i, i % 10, i, i, 'text' FROM generate_series(1, 200) AS g(i)`;
@@ -81,7 +82,10 @@ const insert = (table: string, id: number, room: number | null, at: number | nul
   `INSERT INTO t.${table} VALUES (${id}, ${room}, ${at}, 0, 'new')`;
 const writerOf = (sql: string, user: Client, admin: Client) => /t\.(notes|events)/.test(sql) ? user : admin;
 
-/** Statements that begin with + have to start a run, those with - must not. */
+/**
+ * Subscribes to `sql` and runs the statements. Asserts that those prefixed with + trigger a reevaluation, and that
+ * those prefixed with - do not.
+ */
 async function expectRuns(sql: string, statements: string[]): Promise<void> {
   const watcher = await Watcher.open(amy, [sql]);
   const runs = async (since: string) => {
@@ -106,7 +110,7 @@ async function fillTables(): Promise<void> {
   await amy.ok(rows('notes'));
 }
 
-test('one table: conditions, with an index or without, and both versions of a row', async () => {
+test('a single-table query reruns only if the old or new row matches its filter, indexed or not', async () => {
   await fillTables();
   await expectRuns('SELECT count(*) AS n, max(at) AS last FROM t.messages WHERE room = 1', [
     `-${insert('messages', 1001, 2, 5)}`,
@@ -137,7 +141,7 @@ test('one table: conditions, with an index or without, and both versions of a ro
   ]);
 });
 
-test('LIMIT: rows behind the last one do not matter', async () => {
+test('a query with LIMIT does not rerun for rows that sort after its last row', async () => {
   await fillTables();
   await expectRuns('SELECT id FROM t.messages WHERE room = 1 ORDER BY at DESC LIMIT 3', [
     `-${insert('messages', 1001, 1, 170)}`,
@@ -158,7 +162,7 @@ test('LIMIT: rows behind the last one do not matter', async () => {
   ]);
 });
 
-test('joins and subqueries: the rows that the outer ones ask for', async () => {
+test('joins and subqueries rerun only for inner rows that match an outer row', async () => {
   await fillTables();
   const statements = (id: number) => [
     `-${insert('messages', id, 7, id)}`,
@@ -177,7 +181,7 @@ test('joins and subqueries: the rows that the outer ones ask for', async () => {
     FROM t.rooms r WHERE team = 1`, [...statements(3000), "-UPDATE t.messages SET body = 'old' WHERE id = 14"]);
 });
 
-test('policies: the rooms and the memberships of the user', async () => {
+test("a query under a policy reruns only for the user's rooms and memberships", async () => {
   await fillTables();
   await expectRuns('SELECT count(*) AS n FROM t.secrets', [
     `-${insert('secrets', 1001, 3, 1)}`,
@@ -190,7 +194,7 @@ test('policies: the rooms and the memberships of the user', async () => {
   ]);
 });
 
-test('a bound by the clock does not hide a row that is committed later', async () => {
+test('a NOW() bound in the read set does not hide a row that is committed later', async () => {
   await makeTables(root);
   const watcher = await Watcher.open(amy, ['SELECT count(*) AS n FROM t.events WHERE made <= NOW()']);
   for (let id = 0; id < 3; id++) {
@@ -200,7 +204,7 @@ test('a bound by the clock does not hide a row that is committed later', async (
   await watcher.socket.close();
 });
 
-test('a commit during a run, to rows that only this run reads', async () => {
+test('a commit during a reevaluation is not missed if only that reevaluation reads its rows', async () => {
   await fillTables();
   const slow = 'length(repeat(body, 50000)) > 0';
   const watcher = await Watcher.open(amy, [`SELECT count(*) AS n FROM t.secrets WHERE ${slow}`]);
@@ -279,7 +283,7 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
     assert.ok(!reply.error || reply.error.retryable, JSON.stringify(reply));
   };
   await makeTables(admin);
-  // Enough rows for the partition to be read from memory.
+  // Inserts enough rows for the partition to be served from the partition cache.
   await user.ok("INSERT INTO t.notes SELECT i, 6 + i % 2, 10, 5, 'm5' FROM generate_series(100, 300) AS g(i)");
   for (let i = 0; i < 150; i++) {
     await write(randomWrite(r));
@@ -294,14 +298,14 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
   await watcher.socket.close();
 }
 
-test('after random commits every result is that of a fresh SELECT', async () => {
+test('every live result matches a SELECT after random commits', async () => {
   const r = seeded('live reads');
   for (let world = 0; world < scaled(1); world++) {
     await playRounds(r, root, amy, 40);
   }
 });
 
-test('the same at a server that follows, by any way to the rows', async () => {
+test('every live result matches a SELECT on a follower that uses random access paths', async () => {
   const r = seeded('live reads at a follower');
   const more = { 'storage.durability': 'sync', 'execution.random_ways': r.range(1, 1000) };
   const nodes = await startCluster({ config: { ...config, ...more } });

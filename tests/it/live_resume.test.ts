@@ -1,9 +1,8 @@
-// A client may break off after any message and resume from the highest _seq or last_seq_id that it has seen: it loses
-// nothing and is told nothing twice.
+// Tests that a client can disconnect after any message and resume from the highest _seq or last_seq_id that it has
+// seen, without losing or repeating a change.
 //
-// A subscription is broken off after each message that it gets, and each time a client that knows exactly that much
-// resumes; those resumes are broken off after each of their messages too. Every one of these clients must end with what
-// a fresh SELECT returns.
+// The client's state is cloned after each message of a subscription, and each clone resumes. The resumed clients are
+// cloned and resumed again in the same manner. Every clone must end up with the rows that a SELECT returns.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical, type KeyMode } from './lib/copy.js';
@@ -24,16 +23,16 @@ interface Case {
   name: string;
   type?: 'USER' | 'SHARED';
   key: string; // '(id)', '(id, k)' or ''
-  query: string; // of r.t (id INT, k INT, a INT, v INT)
+  query: string; // query on r.t (id INT, k INT, a INT, v INT)
   mode: KeyMode;
   options?: SubscribeOptions | null;
-  rounds?: boolean; // clients that keep the cursor as a JavaScript number
+  rounds?: boolean; // true if the client stores the cursor as a JavaScript number, which rounds it
 }
 
 const first =
   'INSERT INTO r.t VALUES (1, 1, 1, 1), (2, 1, 1, 1), (3, 1, 1, 1), (4, 1, 2, 1), (5, 1, 1, 1), (6, 1, 1, 1)';
-// Rows that change, leave and enter a = 1, go and come back inside and outside of it, or live between two messages
-// only.
+// These statements update rows, move them into and out of the filter a = 1, delete and reinsert them on both sides of
+// the filter, and create rows that exist only between two messages.
 const later = [
   'UPDATE r.t SET v = 2 WHERE id = 1',
   'DELETE FROM r.t WHERE id = 2',
@@ -57,7 +56,7 @@ const later = [
 
 interface Point {
   copy: Copy;
-  told: string[]; // what it was told until it broke off
+  told: string[]; // messages that the client received before it disconnected
 }
 
 class Points {
@@ -66,7 +65,7 @@ class Points {
     private readonly socket: Socket,
     private readonly prefix: string,
   ) {}
-  // Follows the copy and remembers what it knows after each message.
+  // Records a clone of the copy's state after each message that it receives.
   watch(copy: Copy, told: string[]): void {
     const take = copy.take.bind(copy);
     copy.take = (m: Message) => {
@@ -83,7 +82,7 @@ class Points {
   }
 }
 
-// What went wrong for each client to whom something did.
+// Runs one case and returns a failure report for each client that ended up with incorrect rows.
 async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]> {
   await client.all('CREATE NAMESPACE IF NOT EXISTS r; DROP TABLE IF EXISTS r.t');
   await client.message(
@@ -117,7 +116,8 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
     fresh.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
   const wrong = () =>
     points.filter((p) => p.copy.anomalies.length > 0 || p.copy.snapshot().join() !== wanted(p.copy).join());
-  // what is right at last may be on its way still; what is wrong after a second stays so
+  // The final messages may still be in transit, so a copy counts as incorrect only if it still differs after one
+  // second.
   await eventually(() => {
     if (wrong().length > 0) {
       throw new Error('not yet');

@@ -1,6 +1,7 @@
-// Readers who are slow, flooded or deaf cost the others nothing, and the server a bounded amount of memory.
+// Tests that subscribers that read slowly, receive a flood of changes or never read do not delay other subscribers, and
+// use a bounded amount of server memory.
 //
-// Times are printed for people to compare; what is asserted of them is far from what a busy machine does.
+// Latencies are printed for manual comparison. The asserted limits are loose enough to hold on a busy machine.
 //
 // Runs alone: it compares latencies.
 import assert from 'node:assert/strict';
@@ -25,7 +26,7 @@ let root: Client;
 before(async () => {
   server = await Server.start({
     config: {
-      'server.workers': 1, // one loop, so that everybody shares it
+      'server.workers': 1, // one event loop, shared by all connections
       'storage.durability': 'async',
       'websocket.client_timeout_secs': 4,
       'websocket.heartbeat_interval_secs': 1,
@@ -54,8 +55,8 @@ async function fill(table: string): Promise<void> {
   await root.ok(`INSERT INTO ${table} SELECT i, 0, repeat('text ', 400) FROM generate_series(0, ${rows - 1}) AS g(i)`);
 }
 
-// Subscribers to one row, which is written between the others: how long from the statement to the event, and are all
-// there in order?
+// A group of subscribers to one row, which is updated between the other writes. Measures the latency from each
+// statement to its event, and checks that all events arrive in order.
 class Watchers {
   readonly ms: number[] = [];
   private ordered = true;
@@ -99,8 +100,8 @@ class Watchers {
   }
 }
 
-// All the changes, a hundred at a time, with one for the watchers after each hundred. Returns how far the server's
-// memory rose.
+// Updates `n` rows in batches of 100, and updates the watched row after each batch. Returns the peak growth of the
+// server's resident memory in bytes.
 async function write(table: string, watchers: Watchers, n: number): Promise<number> {
   const start = memory();
   let peak = start;
@@ -113,7 +114,7 @@ async function write(table: string, watchers: Watchers, n: number): Promise<numb
   return peak - start;
 }
 
-test(`a reader of 1 KB/s beside ${changes} changes`, { timeout: 900_000 }, async () => {
+test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeout: 900_000 }, async () => {
   const run = async (slow: boolean) => {
     await fill('s.t');
     const throttle = await Throttle.start(root, 1e6);
@@ -142,15 +143,15 @@ test(`a reader of 1 KB/s beside ${changes} changes`, { timeout: 900_000 }, async
       `+${(grown / MiB).toFixed(0)} MiB${slow ? `; it had read ${read} of them` : ''}`);
     return { latency, grown };
   };
-  await run(false); // warms up
+  await run(false); // warm-up run
   const alone = await run(false);
   const loaded = await run(true);
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
-  // 2 KB a change would be 40 MiB
+  // Buffering the unread changes, at 2 KB each, would add tens of MiB.
   assert.ok(loaded.grown < alone.grown + 16 * MiB, 'what the slow reader has not read is kept in memory');
 });
 
-test('a connection with a thousand subscriptions that all hear everything', { timeout: 300_000 }, async () => {
+test('a connection with 1,000 busy subscriptions does not delay others', { timeout: 300_000 }, async () => {
   const run = async (flooded: number) => {
     await fill('s.f');
     const socket = await Socket.open(root, { path: '/v1/ws?compress=false' });
@@ -158,7 +159,7 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
       socket.subscribe(`f${i}`, 'SELECT id, v FROM s.f');
     }
     await socket.take(flooded);
-    // from here on it reads whatever comes, but this process spends no time on it
+    // From here on, the socket is drained without parsing, so that the test process spends no time on the messages.
     const line = (socket.ws as unknown as { _socket: NodeSocket })._socket;
     let bytes = 0;
     line.removeAllListeners('data').on('data', (chunk: Buffer) => (bytes += chunk.length));
@@ -184,8 +185,8 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 
-longTest('readers who never read are cut, and their memory is given back', { timeout: 120_000 }, async () => {
-  // rows of a STREAM table go again, so that what stays is what the readers left
+longTest('stalled readers are disconnected, and their memory is released', { timeout: 120_000 }, async () => {
+  // A STREAM table evicts old rows, so any lasting memory growth is caused by the readers.
   await root.message(
     "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)");
   const deaf = 30;
@@ -195,7 +196,7 @@ longTest('readers who never read are cut, and their memory is given back', { tim
     const sockets = await Promise.all(
       Array.from({ length: deaf }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })));
     sockets.forEach((socket, i) => socket.subscribe(
-      `deaf${i}`, 'SELECT * FROM s.n')); // by another name each, so that no message serves two
+      `deaf${i}`, 'SELECT * FROM s.n')); // Distinct ids prevent sharing of encoded messages.
     await eventually(async () => assert.equal(await live(), deaf));
     const start = memory();
     sockets.forEach((socket) => socket.ws.pause());
@@ -212,7 +213,7 @@ longTest('readers who never read are cut, and their memory is given back', { tim
   const shown = cycles.map((c) => [c.start, c.peak].map((n) => (n / MiB).toFixed(0)).join(' to '));
   console.log(`${deaf} deaf readers, 8 MiB for each: the server's memory rose from ${shown.join(', then ')} MiB`);
   if (underTsan) {
-    return; // the rest is about memory
+    return; // The remaining assertions measure memory.
   }
   assert.ok(cycles[0].peak - cycles[0].start < deaf * 3 * MiB, 'a deaf reader has its output of 1 MiB and little more');
   assert.ok(cycles[3].peak - cycles[0].peak < 16 * MiB, 'the next ones use what these had');

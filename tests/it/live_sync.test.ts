@@ -1,4 +1,5 @@
-// `sync`: when `synced` comes, the client has everything that was committed before it asked, whatever else is going on.
+// Tests the `sync` request: when `synced` arrives, the client has received every change that was committed before the
+// request, even under load.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { canonical, Copy } from './lib/copy.js';
@@ -23,9 +24,9 @@ after(async () => {
 
 const isSynced = (id: number) => (m: { type: string; id?: unknown }) => m.type === 'synced' && m.id === id;
 
-test('a change comes before the answer, without one the answer comes too', async () => {
+test('synced arrives after pending changes, and also if there are none', async () => {
   const socket = await Socket.open(root);
-  socket.send({ type: 'sync', id: 7 }); // nothing is subscribed to
+  socket.send({ type: 'sync', id: 7 }); // The socket has no subscriptions yet.
   await socket.find(isSynced(7));
   socket.subscribe('q', 'SELECT id FROM s.quiet');
   socket.subscribe('n', 'SELECT count(*) AS n FROM s.quiet');
@@ -38,14 +39,14 @@ test('a change comes before the answer, without one the answer comes too', async
   assert.ok(before.some((m) => m.subscription_id === 'n' && JSON.stringify(m).includes('"n":"1"')));
   const length = socket.messages.length;
   socket.send({ type: 'sync', id: 9 });
-  socket.send({ type: 'sync', id: '9007199254740993' }); // the first number that a double rounds
+  socket.send({ type: 'sync', id: '9007199254740993' }); // the smallest integer that a double cannot represent
   await socket.find((m) => m.type === 'synced' && m.id !== 9, length);
   assert.equal(socket.messages.length, length + 2);
   assert.match(socket.raw.at(-1)!.text, /"id":9007199254740993}/);
   await socket.close();
 });
 
-test('what is refused: no id, nobody, too many that wait', async () => {
+test('sync is rejected without authentication, without an id, or if too many are pending', async () => {
   const socket = await Socket.open(root, { header: false });
   socket.send({ type: 'sync', id: 1 });
   await socket.find((m) => m.code === 'AUTH_REQUIRED');
@@ -61,20 +62,21 @@ test('what is refused: no id, nobody, too many that wait', async () => {
   }
   await busy.find((m) => m.code === 'RATE_LIMIT_EXCEEDED');
   assert.ok(!busy.messages.some((m) => m.type === 'synced'), 'its query is still running');
-  busy.unsubscribe('slow'); // then there is nothing to wait for
+  busy.unsubscribe('slow'); // This completes the pending sync requests.
   await busy.find(isSynced(1000));
   await busy.close();
 });
 
-// Rows only ever count up. So a copy is right when none of its rows is behind what a SELECT had read before the sync.
-// What a SELECT sees is committed, though nobody may have been told of it yet.
+// Alternates SELECT and sync until `until` returns true, and returns the number of rounds. Values only increase, so a
+// copy is correct if none of its rows is lower than in the preceding SELECT. The SELECT sees committed rows that may
+// not have been delivered to any subscriber yet.
 async function check(copies: Copy[], socket: Socket, answers: Map<number, () => void>, until: () => boolean) {
   let rounds = 0;
   while (!until()) {
     const seen = await root.rows('SELECT id, v FROM s.t');
     const sum = seen.reduce((n, [, v]) => n + Number(v), 0);
     const id = ++rounds;
-    // The rows are taken in the handler, because the next message may begin a resync, which empties a copy.
+    // The rows are captured inside the handler, because the next message may start a resync, which empties a copy.
     const held = await new Promise<Row[][]>((done) => {
       answers.set(id, () => done(copies.map((copy) => [...copy.rows.values()])));
       socket.send({ type: 'sync', id });
@@ -89,12 +91,12 @@ async function check(copies: Copy[], socket: Socket, answers: Map<number, () => 
       const late = seen.filter(([row, v]) => (has.get(row) ?? -1n) < BigInt(v as string));
       assert.deepEqual(late, [], `sync ${id}: ${copy.id} is behind`);
     }
-    await sleep(1); // so that syncs come at different moments
+    await sleep(1); // varies the timing of the sync requests
   }
   return rounds;
 }
 
-test('under load, also for readers who fall behind', { timeout: 120_000 }, async () => {
+test('sync holds under load, including for readers that fall behind', { timeout: 120_000 }, async () => {
   const text = 'x'.repeat(2000);
   await root.ok(`INSERT INTO s.t SELECT i, 0, '${text}' FROM generate_series(1, 200) AS g(i)`);
   let updatesLeft = scaled(600);
@@ -105,7 +107,7 @@ test('under load, also for readers who fall behind', { timeout: 120_000 }, async
       await root.ok(`UPDATE s.t SET v = v + 1 WHERE id BETWEEN ${first} AND ${first + 40}`);
     }
   });
-  const throttle = await Throttle.start(root, 2 << 20); // less than is written
+  const throttle = await Throttle.start(root, 2 << 20); // slower than the write rate
   const readers = [root, throttle.client(root)].map(async (client) => {
     const socket = await Socket.open(client, { keep: false, path: '/v1/ws?compress=false' });
     const answers = new Map<number, () => void>();
@@ -115,7 +117,7 @@ test('under load, also for readers who fall behind', { timeout: 120_000 }, async
       new Copy(client, 'sum', 'SELECT sum(v) AS n FROM s.t', 'row'),
       new Copy(client, 'top', 'SELECT id, v FROM s.t ORDER BY v DESC LIMIT 200', 'pk'),
     ];
-    copies.forEach((copy) => copy.attach(socket)); // the first syncs come while they load
+    copies.forEach((copy) => copy.attach(socket)); // The first sync requests arrive during the initial load.
     const rounds = await check(copies, socket, answers, over);
     socket.drop();
     return rounds;
@@ -129,7 +131,7 @@ test('under load, also for readers who fall behind', { timeout: 120_000 }, async
   assert.ok(Number(behind) > 0, 'too little happened');
 });
 
-test('a SELECT can be gone on with, from the highest _seq of its rows', { timeout: 60_000 }, async () => {
+test('a subscription can resume from the highest _seq of a SELECT result', { timeout: 60_000 }, async () => {
   await root.all(`DROP TABLE IF EXISTS s.w; CREATE TABLE s.w (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED');
     INSERT INTO s.w SELECT i, 0 FROM generate_series(1, 300) AS g(i)`);
   let writing = true;

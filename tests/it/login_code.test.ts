@@ -1,4 +1,5 @@
-// Codes for one login, and `kalam ui`, which opens the console with one: who gets a code, who can use it, who sees it.
+// Tests one-time login codes and `kalam ui`, which opens the console with such a code: which callers can create a code,
+// which can use it, and that it is hidden from other users of the machine.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -22,8 +23,8 @@ async function logIn(body: object, headers: Record<string, string> = {}): Promis
   return [reply.status, await reply.json()];
 }
 
-describe('a code', () => {
-  test('logs root in, once, and stands in the audit log', async () => {
+describe('a login code', () => {
+  test('logs in as root once, and is recorded in the audit log', async () => {
     const made = await makeCode();
     assert.equal(made.headers.get('cache-control'), 'no-store');
     const { code: text, expires_in_seconds: seconds } = (await made.json()) as Record<string, unknown>;
@@ -38,12 +39,12 @@ describe('a code', () => {
       "SELECT details, ip_address FROM system.audit_log WHERE action = 'LOGIN' AND actor_user_id = 'root'"),
     [['with a code of `kalam ui`', '127.0.0.1']]);
   });
-  test('of two at once, one gets in', async () => {
+  test('is accepted for only one of several concurrent logins', async () => {
     const text = await code();
     const all = await Promise.all(Array.from({ length: 8 }, () => logIn({ code: text })));
     assert.deepEqual(all.map(([status]) => status).sort(), [200, 401, 401, 401, 401, 401, 401, 401]);
   });
-  test('is made for the local root token alone', async () => {
+  test('can be created only with the local root token', async () => {
     const dba = await server.createUser('dora', 'dba');
     const [, root] = await logIn({ code: await code() });
     assert.equal((await makeCode({}, dba)).status, 401);
@@ -51,7 +52,7 @@ describe('a code', () => {
     assert.equal((await makeCode({ authorization: '' })).status, 401);
     assert.equal((await makeCode({ 'x-forwarded-for': '203.0.113.9' })).status, 401);
   });
-  test('works on this machine only, and a refusal leaves it as it is', async () => {
+  test('works only from the local machine, and remains valid after a rejected login', async () => {
     const text = await code();
     assert.equal((await logIn({ code: text }, { 'x-forwarded-for': '203.0.113.9' }))[0], 401);
     assert.equal((await logIn({ code: text, user: 'root' }))[0], 400);
@@ -65,7 +66,7 @@ describe('kalam ui', () => {
   const run = (args: string[], env = {}) => spawnSync(cliBinary, ['ui', ...args],
     { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: 15_000 });
 
-  test('prints an address that logs in', async () => {
+  test('prints a URL with a valid login code', async () => {
     const { status, stdout } = run(['-p', `${server.port}`], { KALAMDB_TOKEN: 'of somebody else' });
     const [, address, text] = /^(http:\/\/localhost:\d+\/ui\/)#code=([0-9a-f]{32})\n$/.exec(stdout)!;
     assert.equal(status, 0);
@@ -73,14 +74,14 @@ describe('kalam ui', () => {
     assert.equal((await logIn({ code: text }))[0], 200);
   });
 
-  test('says what does not go together', () => {
+  test('rejects a remote server and incompatible options', () => {
     assert.match(run(['-u', 'https://db.example.com']).stderr,
       /another machine.*\n.*https:\/\/db\.example\.com:\d+\/ui/);
     assert.equal(run(['--user', 'alice']).status, 2);
     assert.equal(run(['-c', 'SELECT 1']).status, 2);
   });
 
-  // A browser that writes down what it was started with, and comes when the test says so.
+  // Runs `kalam ui` with a fake xdg-open that writes its argument to a file, so that the test can visit the URL itself.
   function withBrowser(env: Record<string, string>) {
     const bin = join(server.dir, 'bin');
     const opened = join(server.dir, `opened-${Math.random()}`);
@@ -94,11 +95,11 @@ describe('kalam ui', () => {
     return { opened, ended: once(child, 'exit'), out: () => out.trim() };
   }
 
-  test('the browser gets the code, and no other user of the machine does', async () => {
+  test('passes the code to the browser, but not to other users of the machine', async () => {
     const { opened, ended, out } = withBrowser({ DISPLAY: ':7' });
     await eventually(() => assert.ok(existsSync(opened)));
     const address = readFileSync(opened, 'utf8').trim();
-    assert.match(address, /^http:\/\/127\.0\.0\.1:\d+\/$/); // what `ps` shows
+    assert.match(address, /^http:\/\/127\.0\.0\.1:\d+\/$/); // This URL is visible in `ps`, so it contains no code.
     if (process.getuid!() === 0) {
       // The other user cannot run the pinned Node if the repository is in a private directory.
       const args = ['--silent', '--output', '/dev/null', '--write-out', '%{http_code}', address];
@@ -111,7 +112,7 @@ describe('kalam ui', () => {
     await assert.rejects(fetch(address));
   });
 
-  test('over SSH there is only the address', async () => {
+  test('over SSH, prints the URL and does not open a browser', async () => {
     const { opened, ended, out } = withBrowser({ DISPLAY: ':7', SSH_CONNECTION: '192.0.2.1 50000 192.0.2.2 22' });
     assert.deepEqual(await ended, [0, null]);
     assert.match(out(), /#code=/);

@@ -1,5 +1,5 @@
-// Statements that write many rows run beside the writer: what others see of them, whoever comes in between, and a
-// crash.
+// Tests statements that write many rows, which use optimistic execution in the query pool: their visibility to other
+// clients, concurrent writes and schema changes, and crashes.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
@@ -19,11 +19,11 @@ after(async () => {
   await server.stop();
 });
 
-const rows = 12_000; // enough for a commit by way of files
+const rows = 12_000; // enough rows for the commit to ingest files
 const fill = (table: string, from: number) =>
   `INSERT INTO w.${table} SELECT i, 0 FROM generate_series(${from}, ${from + rows - 1}) AS g(i)`;
 
-test('whoever writes or listens to the same rows meanwhile misses nothing', async () => {
+test('concurrent writers and subscribers lose no change during a long write', async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.t (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const early = new Copy(root, 'early', 'SELECT * FROM w.t', 'pk');
@@ -37,7 +37,7 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
       late.push(new Copy(root, `late${i}`, 'SELECT * FROM w.t', 'pk'));
       short.push(late.at(-1)!.connect());
     }
-    await sleep(10); // spread over the long ones
+    await sleep(10); // spreads the short writes over the duration of the long ones
   }
   await Promise.all([...large, ...short]);
   await root.ok('UPDATE w.t SET v = id WHERE id > 0');
@@ -51,7 +51,7 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
   }
 });
 
-test('changes come in the order of _seq', async () => {
+test('changes of long and short writes are delivered in _seq order', async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.s (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const socket = await Socket.open(root, { keep: false });
@@ -73,11 +73,11 @@ test('changes come in the order of _seq', async () => {
   });
   socket.subscribe('s', 'SELECT id, _seq FROM w.s');
   await ready;
-  const few = 5000; // as many as a client's queue takes: one that falls behind may get rows twice
+  const few = 5000; // This many rows fit in a client's queue. A client that falls behind may receive rows twice.
   const all = [root.ok(`INSERT INTO w.s SELECT i, 0 FROM generate_series(1, ${few}) AS g(i)`)];
   for (let i = 1; i <= 50; i++) {
     all.push(root.ok(`INSERT INTO w.s VALUES (${-i}, 0)`));
-    await sleep(5); // spread over the long one
+    await sleep(5); // spreads the short writes over the duration of the long one
   }
   await Promise.all(all);
   await eventually(() => assert.equal(seen, few + 50), 30_000);
@@ -85,7 +85,7 @@ test('changes come in the order of _seq', async () => {
   await socket.close();
 });
 
-test('a table that changes meanwhile, and a crash, leave all or nothing', async () => {
+test('a long write is atomic across a concurrent schema change and across a crash', async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.c (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const filled = root.ok(fill('c', 1));
@@ -95,7 +95,7 @@ test('a table that changes meanwhile, and a crash, leave all or nothing', async 
   assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(more) FROM w.c'), [[String(rows), String(7 * rows)]]);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.c WHERE v = 0'), String(rows));
   const lost = root.sql('UPDATE w.c SET v = 1 WHERE id > 0').catch(() => undefined);
-  await sleep(60); // in the middle of it, mostly
+  await sleep(60); // usually ends while the UPDATE is running
   await server.kill();
   await lost;
   await server.start();
@@ -103,10 +103,10 @@ test('a table that changes meanwhile, and a crash, leave all or nothing', async 
   assert.ok(changed === 0 || changed === rows, `${changed} of ${rows} rows`);
 });
 
-test('a large transaction is seen as a whole, by key and by scan', async () => {
+test('a large transaction becomes visible atomically to key lookups and scans', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.x (id INT PRIMARY KEY, v INT) WITH (TYPE = 'USER');
-    CREATE TABLE w.y (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED')`); // which another writer has
+    CREATE TABLE w.y (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED')`); // owned by another writer thread
   await root.all(`${fill('x', 1)}; ${fill('y', 1)}`);
   let done = false;
   const faults: string[] = [];
@@ -140,17 +140,17 @@ test('a large transaction is seen as a whole, by key and by scan', async () => {
   assert.deepEqual(faults, []);
 });
 
-// With this column 5,000 rows take some seconds: each costs the regular expression steps.
+// The CHECK of this column evaluates an expensive regular expression, so inserting 5,000 rows takes several seconds.
 const slow = "TEXT CHECK (repeat(v, 1000) !~ '(a|b)*c')";
 const fillSlowly = (table: string, n = 5000) =>
   `INSERT INTO w.${table} SELECT g, 'ab' FROM generate_series(1, ${n}) AS a(g)`;
 async function begun(root: Client, table: string): Promise<void> {
   await eventually(async () => assert.notEqual(
     await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'));
-  await sleep(400); // it leaves the writer, which nothing tells; a test that comes too early finds less
+  await sleep(400); // waits for the unobservable move to the query pool; too short a wait only weakens the test
 }
 
-test('a STREAM table says that an expression takes too long', async () => {
+test('a write to a STREAM table fails if its RETURNING expression takes too long', async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.ev (t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
   const costly = "t ~ '(a|b)*c'";
@@ -181,7 +181,7 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
   }
 });
 
-test('what was being written for a user who is erased does not reach the next one of that name', async () => {
+test('a write in progress for an erased user does not reach a new user with the same name', async () => {
   const root = server.root();
   await root.all(['own', 'given']
     .map((table) => `CREATE TABLE w.${table} (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`)
@@ -201,12 +201,12 @@ test('what was being written for a user who is erased does not reach the next on
   assert.deepEqual(await heir.rows('SELECT id FROM w.own UNION ALL SELECT id FROM w.given'), [['1']]);
 });
 
-test('a statement ends although a row that it changes is written again and again', async () => {
+test('a long write completes although one of its rows is updated continuously', async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.busy (id BIGINT PRIMARY KEY, v BIGINT, n BIGINT) WITH (TYPE = 'USER')");
   const rows = 3000;
   await root.ok(`INSERT INTO w.busy SELECT i, 0, 0 FROM generate_series(1, ${rows}) AS g(i)`);
-  await flush(root, 'w.busy'); // archived rows are read where the statement runs
+  await flush(root, 'w.busy'); // Archived rows make the statement run in the query pool.
   let ended = false;
   let n = 0;
   const writer = (async () => {
@@ -225,11 +225,12 @@ test('a statement ends although a row that it changes is written again and again
     await root.rows('SELECT SUM(v), SUM(n) FROM w.busy'), [[String((rows * (rows + 1)) / 2 + 100), String(n)]]);
 });
 
-test("nobody waits for another user's long write", async () => {
+test("one user's long write does not block other users", async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.slow (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER');
     CREATE TABLE w.plain (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')`);
-  const others = await Promise.all(['a', 'b', 'c', 'd', 'e'].map((user) => server.createUser(user))); // of every writer
+  // There are enough users to cover every writer thread.
+  const others = await Promise.all(['a', 'b', 'c', 'd', 'e'].map((user) => server.createUser(user)));
   let ended = false;
   const long = root.sql(fillSlowly('slow', 100_000)).finally(() => (ended = true));
   await begun(root, 'slow');
@@ -242,7 +243,7 @@ test("nobody waits for another user's long write", async () => {
   await long;
 });
 
-test('a transaction over several writers waits for a long write to one of its tables', async () => {
+test('a transaction that spans several writer threads waits for a long write to one of its tables', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.mine (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`);
   const long = root.ok(fillSlowly('mine', 2000));
@@ -254,7 +255,7 @@ test('a transaction over several writers waits for a long write to one of its ta
   assert.equal(await root.value('SELECT COUNT(*) FROM w.mine'), '2001');
 });
 
-test('who keeps losing holds up others for as long as a transaction may take, and no longer', async () => {
+test('a statement that keeps conflicting blocks others no longer than the transaction timeout', async () => {
   const own = await Server.start({ config: { 'execution.transaction_timeout_ms': 50 } });
   const root = own.root();
   await root.message('CREATE NAMESPACE w');
@@ -278,7 +279,7 @@ test('who keeps losing holds up others for as long as a transaction may take, an
   await own.stop();
 });
 
-test('who may only read a table never holds up those who write there', async () => {
+test('a user with read-only access to a table never blocks its writers', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.news (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     CREATE TABLE w.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER'); INSERT INTO w.news VALUES (1, 0)`);
@@ -290,7 +291,7 @@ test('who may only read a table never holds up those who write there', async () 
     }
   })();
   try {
-    await eventually(async () => { // with the table closed it would win each time
+    await eventually(async () => { // If the reader could lock the table, it would never conflict.
       const reply = await reader.sql(`BEGIN; SELECT n FROM w.news WHERE n >= 0;
         SELECT count(*) FROM generate_series(1, 3000000);
         INSERT INTO w.notes VALUES (1) ON CONFLICT DO NOTHING; COMMIT`);

@@ -1,4 +1,4 @@
-// examples/mails: the worker that sends the mails of accounts, against a mail server that is sometimes unwilling.
+// Tests examples/mails, the worker that sends account emails, against an SMTP server that rejects some attempts.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -17,7 +17,10 @@ const password = 'Long-Enough-7!';
 const received: { to: string; head: string; text: string }[] = [];
 let connections = 0;
 
-/** Takes mail after a login. It is busy at first, and knows nobody at nowhere.example. */
+/**
+ * Serves one SMTP connection, and accepts mail after authentication. Rejects the first connection as busy, and rejects
+ * all recipients at nowhere.example.
+ */
 function serveSmtp(socket: Socket): void {
   const reply = (text: string) => void socket.write(`${text}\r\n`);
   let [to, isKnown] = ['', false];
@@ -46,7 +49,7 @@ function serveSmtp(socket: Socket): void {
   });
 }
 
-test('links in mails confirm an address and reset a password', async (t) => {
+test('the links in emails confirm an address and reset a password', async (t) => {
   const server = await Server.start({ config: { 'auth.allow_signup': true } });
   t.after(() => server.stop());
   await server.createUser('mailer', 'service', password);
@@ -78,5 +81,5 @@ test('links in mails confirm an address and reset a password', async (t) => {
   await granted(server, 'reset', { token: await tokenOf(2, 'reset'), password });
   assert.match(received[2].text, /have an account there/);
   assert.deepEqual(received.map(({ to }) => to), [email, email, email]);
-  assert.equal(connections, 5); // one was too early, one for nobody
+  assert.equal(connections, 5); // three delivered emails, one busy response and one rejected recipient
 });

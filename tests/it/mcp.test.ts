@@ -1,5 +1,5 @@
-// /mcp: the protocol's envelope and the tools. mcp_watch.test.ts has those that wait, tests/clients the official
-// clients.
+// Tests the /mcp endpoint: the JSON-RPC envelope and the tools. mcp_watch.test.ts covers the requests that wait for
+// changes, and tests/clients covers the official MCP clients.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client, HttpResponse } from './lib/http.js';
@@ -37,7 +37,7 @@ async function refusal(reply: HttpResponse): Promise<[number, unknown]> {
 const toolsOf = async (a: Agent) =>
   (await a.result<{ tools: { name: string }[] }>('tools/list')).tools.map((t) => t.name);
 
-test('earlier revisions: initialize hands out no session, and nothing depends on it', async () => {
+test('earlier protocol revisions: initialize returns no session id, and requests do not need one', async () => {
   for (const [asked, given] of [['2025-03-26'], ['2025-06-18'], ['2025-11-25'], ['2024-11-05', '2025-11-25']]) {
     const reply = await agent.post(message('initialize', { protocolVersion: asked, capabilities: {} }));
     assert.equal(reply.headers.get('mcp-session-id'), null);
@@ -74,7 +74,7 @@ test('revision 2026-07-28: headers must match the body', async () => {
   assert.deepEqual(await refusal(await agent.request('initialize')), [404, -32601]);
 });
 
-test('what is no message, a foreign origin, parameters in the address and other tokens are refused', async () => {
+test('invalid messages, foreign origins, query parameters and non-agent tokens are rejected', async () => {
   assert.deepEqual(await refusal(await agent.post('{"jsonrpc":')), [400, -32700]);
   for (const body of [[message('ping')], { ...message('ping'), id: null }, { jsonrpc: '2.0', method: 'tools/call' }]) {
     assert.deepEqual(await refusal(await agent.post(body)), [400, -32600]);
@@ -96,7 +96,7 @@ test('what is no message, a foreign origin, parameters in the address and other 
   assert.equal((await agent.post(message('ping', { padding: 'x'.repeat(1 << 20) }))).status, 400);
 });
 
-test('the tools of a token are those of its scopes', async () => {
+test("a token's scopes determine its tools", async () => {
   assert.deepEqual(await toolsOf(agent), ['schema', 'query', 'search', 'write', 'undo', 'watch']);
   const reader = await Agent.create(alice, 'reader', "SCOPE = 'read'");
   assert.deepEqual(await toolsOf(reader), ['schema', 'query', 'search', 'watch']);
@@ -110,7 +110,7 @@ test('the tools of a token are those of its scopes', async () => {
   assert.deepEqual(calls, [['write', true], ['shell', true], ['query', true]]);
 });
 
-test('schema lists what the user may read, and describes one table', async () => {
+test('the schema tool lists the tables that the user may read, and describes a single table', async () => {
   const all = (await agent.ok('schema')).rows as string[][];
   assert.deepEqual(all.map((row) => `${row[0]} ${row[1]} ${row[3]}`),
     ['app.board shared text', 'app.facts private text, vector', 'app.notes private text', 'app.pages private text']);
@@ -124,7 +124,7 @@ test('schema lists what the user may read, and describes one table', async () =>
   assert.match(await agent.fails('schema', { table: 'notes"; DELETE FROM notes --' }), /not found/);
 });
 
-test('query: values as a model reads them, and apart from our words', async () => {
+test("the query tool formats values for a model, and separates row data from the server's text", async () => {
   const values = `SELECT 9007199254740991, 9007199254740993, -9007199254740992, 1.50::DECIMAL(5, 2), 0.5::DOUBLE, NULL,
     TRUE, DATE '2026-01-31', '{"a":1}'::JSON, '\\xdead'::BYTEA, $1::TEXT`;
   assert.deepEqual(await agent.rows(values, ['ä']), [[9007199254740991, '9007199254740993', '-9007199254740992',
@@ -140,7 +140,7 @@ test('query: values as a model reads them, and apart from our words', async () =
   assert.match(await agent.fails('query', { sql: 'SELECT $1::TEXT::INT', params: [poison] }), /^[^\n]*System[^\n]*$/);
 });
 
-test('query changes nothing, whatever its text', async () => {
+test('the query tool rejects every statement that could write', async () => {
   for (const sql of ["INSERT INTO notes (id, title) VALUES (9, 'x')", '/* SELECT */ DELETE FROM notes WHERE TRUE',
     'WITH gone AS (DELETE FROM notes WHERE TRUE RETURNING id) SELECT * FROM gone',
     'SELECT 1; DELETE FROM notes WHERE TRUE',
@@ -153,7 +153,7 @@ test('query changes nothing, whatever its text', async () => {
   assert.deepEqual(await agent.rows('SELECT id, body FROM notes ORDER BY id;'), [[1, 'two litres'], [2, null]]);
 });
 
-test('a query stops when its client hangs up', async () => {
+test('a query is canceled when its client disconnects', async () => {
   const sql = 'SELECT count(*) FROM generate_series(1, 100000) a, generate_series(1, 100000) b WHERE a % 7 < b % 5';
   const outcome = "SELECT error FROM system.calls WHERE arguments LIKE '%100000) a%'";
   const hangUp = new AbortController();
@@ -164,7 +164,7 @@ test('a query stops when its client hangs up', async () => {
   await eventually(async () => assert.match(String(await alice.value(outcome)), /cancel/i));
 });
 
-test('errors say what to do next', async () => {
+test('tool errors include advice on how to correct the call', async () => {
   assert.match(await agent.fails('query', { sql: 'SELECT titel FROM notes' }), /"titel".*Perhaps.*notes\.title/);
   assert.match(await agent.fails('query', { sql: 'SELECT * FROM nots' }), /Perhaps you meant app\.notes/);
   assert.match(await agent.fails('query', { sql: 'SELECT colour FROM notes' }), /The tool schema lists/);
@@ -179,7 +179,7 @@ test('errors say what to do next', async () => {
   assert.match(await agent.fails('watch', { sql: 'SELECT * FROM notes', seconds: 51 }), /at most 50/);
 });
 
-test('no answer has more than 100 rows or 20 KB, and each says how to go on', async () => {
+test('a response has at most 100 rows and 20 KB, and explains how to fetch the rest', async () => {
   const texts = ['x', 'ü'.repeat(700), '"\\'.repeat(300), '\u0001</'.repeat(20_000)];
   for (const body of texts) {
     const count = body.length === 1 ? 250 : body.length < 1000 ? 30 : 2;
@@ -207,7 +207,7 @@ test('no answer has more than 100 rows or 20 KB, and each says how to go on', as
   assert.match(await agent.fails('query', { sql: `SELECT ${Array(201).fill(1)}` }), /name those you need/);
 });
 
-test('write is one transaction', async () => {
+test('the write tool runs its statements in one transaction', async () => {
   const insert = { sql: 'INSERT INTO notes (id, title) VALUES ($1, $2) RETURNING id, mood', params: [3, 'Tea'] };
   for (const sql of ["INSERT INTO notes (id, title) VALUES (1, 'twice')", "INSERT INTO board VALUES (1, 'out')",
     'COMMIT', 'BEGIN', 'CREATE TABLE t (id INT PRIMARY KEY)']) {
@@ -223,7 +223,7 @@ test('write is one transaction', async () => {
   assert.equal((await agent.write('DELETE FROM notes WHERE id = 99')).change_id, null);
 });
 
-test('undo takes a write back, and lists the rows that were changed since', async () => {
+test('the undo tool reverts a write, and lists the rows that it skipped because they changed since', async () => {
   const { change_id } = await agent.write("INSERT INTO notes (id, title) VALUES (11, 'a'), (12, 'b')");
   await alice.ok("UPDATE app.notes SET title = 'mine' WHERE id = 12");
   const undone = await agent.ok('undo', { change_id });
@@ -234,7 +234,7 @@ test('undo takes a write back, and lists the rows that were changed since', asyn
   assert.equal((await agent.rows('SELECT id FROM notes WHERE id > 10')).length, 2);
 });
 
-test('search by words, by a vector and by both; with indexes and without', async () => {
+test('the search tool finds rows by text, by vector or by both, with and without indexes', async () => {
   await alice.ok(`INSERT INTO app.facts VALUES (1, 'Anna pays invoices on Friday', '[0, 1, 0]'),
     (2, 'The garden needs water', '[1, 0, 0]'), (3, 'An invoice for the garden', '[0.9, 0.1, 0]'), (4, 'Rain', NULL)`);
   await bob.ok("INSERT INTO app.facts VALUES (5, 'Who pays the invoices of bob', '[1, 0, 0]')");
@@ -259,7 +259,7 @@ test('search by words, by a vector and by both; with indexes and without', async
   assert.match(await agent.fails('search', { table: 'notes' }), /text, vector or both/);
 });
 
-test('define and topic do only what is theirs', async () => {
+test('the define and topic tools accept only their own operations', async () => {
   const dba = await server.createUser('dana', 'dba');
   await root.ok('CREATE TOPIC app.jobs');
   const builder = await Agent.create(dba, 'builder', "SCOPE = 'read, write, define, topic', NAMESPACE = 'app'");
@@ -279,7 +279,7 @@ test('define and topic do only what is theirs', async () => {
   assert.match(await builder.fails('topic', { action: 'ack', topic: 'jobs' }), /ack takes offset/);
 });
 
-test("topic adds a standing query of the token's user", async () => {
+test("the topic tool adds a standing query for the token's user", async () => {
   await root.ok('CREATE TOPIC app.wake WITH (user_queries = 2)');
   const sleeper = await Agent.create(bob, 'sleeper', "SCOPE = 'read, topic', NAMESPACE = 'app'");
   const query = { topic: 'wake', name: "bob's" };

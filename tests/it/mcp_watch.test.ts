@@ -1,4 +1,4 @@
-// /mcp: the tool `watch`, resources and subscriptions/listen; and all of it in a cluster.
+// Tests the `watch` tool, resources and subscriptions/listen of the /mcp endpoint, and the use of /mcp in a cluster.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -38,7 +38,7 @@ async function during(user: Client, agent: Agent, args: Row, change: string): Pr
 }
 const rowsOf = (answer: Structured) => answer.rows as unknown[][];
 
-test('watch waits for a change of its own result, and goes on where it was', async () => {
+test('watch waits for a change to its result, and resumes from its cursor', async () => {
   const [user, agent] = await newUser();
   const [other] = await newUser();
   await user.ok("INSERT INTO app.tasks VALUES (1, 'old', FALSE)");
@@ -61,7 +61,7 @@ test('watch waits for a change of its own result, and goes on where it was', asy
   await agent.fails('watch', { sql: `EXECUTE AS USER '${other.user}' (SELECT * FROM app.tasks)`, since: '0' });
 });
 
-test('watch writes values as query does', async () => {
+test('watch formats values like the query tool', async () => {
   const [user, agent] = await newUser();
   await root.ok(`CREATE TABLE app.kinds (id BIGINT PRIMARY KEY, at TIMESTAMP, day DATE, n DECIMAL(5, 2), f FLOAT,
     d DOUBLE, j JSON, b BYTEA, u UUID, e EMBEDDING(2), long EMBEDDING(20), t TIME, none TEXT) WITH (TYPE = 'USER')`);
@@ -75,7 +75,7 @@ test('watch writes values as query does', async () => {
   }
 });
 
-test('watch takes nothing that would hold up its loop', async () => {
+test('watch rejects rows and parameters that are large enough to block the event loop', async () => {
   const [user, agent] = await newUser();
   await user.ok("INSERT INTO app.tasks (id, title) VALUES (1, repeat('x', 40000))");
   const wide = (n: number) =>
@@ -86,7 +86,7 @@ test('watch takes nothing that would hold up its loop', async () => {
   assert.match(await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }), /at most 32768 bytes/);
 });
 
-test('a result without history comes whole only when it has changed', async () => {
+test('a materialized result is sent again in full only if it has changed', async () => {
   const [user, agent] = await newUser();
   await user.ok("INSERT INTO app.tasks VALUES (1, 'a', FALSE)");
   const count = { sql: 'SELECT done, count(*) AS n FROM tasks GROUP BY done' };
@@ -104,7 +104,7 @@ test('a result without history comes whole only when it has changed', async () =
   assert.deepEqual(titles.rows, [['delete', 'a'], ['put', 'z']]);
 });
 
-test('a STREAM table gives its new rows; an altered table all of them', async () => {
+test('watch returns the new rows of a STREAM table, and all rows of an altered table', async () => {
   const [user, agent] = await newUser();
   await root.all(`CREATE TABLE app.typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
     CREATE TABLE app.grows (id INT PRIMARY KEY) WITH (TYPE = 'USER')`);
@@ -120,7 +120,7 @@ test('a STREAM table gives its new rows; an altered table all of them', async ()
   assert.deepEqual([altered.rows, altered.reset], [[['put', 1, 7]], true]);
 });
 
-test('a copy that is kept from watch alone equals the table, in pages and beside a writer', async () => {
+test('a copy built from paged watch results equals the table despite concurrent writes', async () => {
   const [user, agent] = await newUser();
   const sql = 'SELECT id, title FROM tasks WHERE NOT done';
   let { cursor } = await agent.ok('watch', { sql, seconds: 0 });
@@ -152,7 +152,7 @@ test('a copy that is kept from watch alone equals the table, in pages and beside
   assert.deepEqual((await agent.ok('watch', { sql, since: all.cursor, seconds: 0 })).rows, []);
 });
 
-test('a watch ends with its time, its client and its token; a user has 16', async () => {
+test('a watch ends on timeout, disconnect or token revocation, and a user can have at most 16', async () => {
   const [user, agent] = await newUser();
   const args = { sql: 'SELECT * FROM tasks', seconds: 50 };
   const hangUp = new AbortController();
@@ -171,7 +171,9 @@ test('a watch ends with its time, its client and its token; a user has 16', asyn
   await waiting(user, 0);
 });
 
-/** The messages of a stream of events, one a call; undefined at its end. */
+/**
+ * Returns a function that reads the next message of a server-sent event stream, or undefined at the end of the stream.
+ */
 function eventsOf(reply: Response): () => Promise<Row | undefined> {
   assert.equal(reply.headers.get('content-type'), 'text/event-stream');
   const reader = reply.body!.pipeThrough(new TextDecoderStream()).getReader();
@@ -190,7 +192,7 @@ function eventsOf(reply: Response): () => Promise<Row | undefined> {
   };
 }
 
-test('tables and views are resources, which can be listened to', async () => {
+test('tables and views are resources that clients can read and subscribe to', async () => {
   const [user, agent] = await newUser();
   await root.ok('CREATE VIEW app.open AS SELECT count(*) AS n FROM app.tasks WHERE NOT done');
   const [tasks, open] = ['kalam://live/app.tasks', 'kalam://live/app.open'];
@@ -226,7 +228,7 @@ test('tables and views are resources, which can be listened to', async () => {
   await waiting(user, 0);
 });
 
-test('a server that stops ends those who wait, and their cursors hold afterwards', async () => {
+test('a shutdown ends waiting requests, and their cursors remain valid after the restart', async () => {
   const [user, agent] = await newUser();
   const sql = 'SELECT id FROM tasks';
   const { cursor: since } = await agent.ok('watch', { sql, seconds: 0 });
@@ -242,7 +244,7 @@ test('a server that stops ends those who wait, and their cursors hold afterwards
   assert.deepEqual((await agent.ok('watch', { sql, since })).rows, [['put', 1]]);
 });
 
-test('in a cluster any server answers', async () => {
+test('every node of a cluster serves MCP requests', async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   await leader.root().all(TABLES);
@@ -255,7 +257,7 @@ test('in a cluster any server answers', async () => {
   for (let id = 1; id <= 6; id++) {
     const [writer, reader] = id % 2 ? [one, two] : [two, one];
     const watch = reader.ok('watch', { sql, since });
-    const long = 'x'.repeat(id === 6 ? 100_000 : 1); // a body that is read in pieces
+    const long = 'x'.repeat(id === 6 ? 100_000 : 1); // The last body is large enough to arrive in several chunks.
     assert.ok((await writer.write(`INSERT INTO tasks VALUES (${id}, '${long}', FALSE)`)).change_id);
     assert.deepEqual(await reader.rows('SELECT count(*) FROM tasks'), [[id + 1]]);
     assert.deepEqual((await watch).rows, [['put', id]]);

@@ -1,4 +1,5 @@
-// Memory that users make the server hold: each has a share, past which he waits or is refused, and nobody else.
+// Tests the per-user memory limit. Requests of a user who reaches the limit wait or are rejected, and other users are
+// not affected.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
@@ -25,7 +26,7 @@ after(async () => {
 
 const LARGE = "SELECT repeat('x', 500000) FROM generate_series(1, 40)";
 
-test('answers that nobody reads are held up to their user\'s share', { timeout: 60_000 }, async () => {
+test("unread responses are buffered up to the user's memory limit", { timeout: 60_000 }, async () => {
   const asked = [];
   for (let i = 0; i < 6; i++) {
     asked.push(await askWithoutReading(ana, LARGE));
@@ -40,11 +41,11 @@ test('answers that nobody reads are held up to their user\'s share', { timeout: 
   assert.equal((await bob.rows(LARGE)).length, 40, 'others have theirs');
   asked.forEach((a) => a.socket.destroy());
   while ((await ana.sql(LARGE)).http !== 200) {
-    /* until the server has noticed */
+    /* Retries until the server has noticed the closed sockets. */
   }
 });
 
-test('a long request is taken from users only, and counts while it comes', { timeout: 10_000 }, async () => {
+test('a large request body needs a login, and counts against the memory limit', { timeout: 10_000 }, async () => {
   assert.equal(await announce(server.url, 9 << 20).status, 401);
   const coming = Array.from({ length: 9 }, () => announce(server.url, 9 << 20, ana.token));
   assert.equal(await Promise.race(coming.map((c) => c.status)), 503);
@@ -53,7 +54,7 @@ test('a long request is taken from users only, and counts while it comes', { tim
   await eventually(() => ana.ok(LARGE));
 });
 
-test('so do messages of WebSockets that have begun', { timeout: 20_000 }, async () => {
+test('incomplete WebSocket messages count against the memory limit', { timeout: 20_000 }, async () => {
   const begun = await Promise.all(Array.from({ length: 80 }, () => Raw.signedIn(server.port, ana.token)));
   const most = encode(op.text, 'x'.repeat(900_000), { length: 1_000_000 });
   begun.forEach((raw) => raw.write(most));
@@ -63,11 +64,11 @@ test('so do messages of WebSockets that have begun', { timeout: 20_000 }, async 
   await eventually(() => ana.ok(LARGE));
 });
 
-longTest('unread downloads are bounded too, and only slow down the next one', { timeout: 60_000 }, async () => {
+longTest('unread downloads use bounded memory, and only slow down the next one', { timeout: 60_000 }, async () => {
   await server.root().all(`CREATE NAMESPACE files;
     CREATE TABLE files.f (id INT PRIMARY KEY, file FILE) WITH (TYPE = 'USER')`);
   await uploaded(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });
-  const url = String(await ana.value('SELECT FILE_URL(file, 600) FROM files.f')); // needs no login
+  const url = String(await ana.value('SELECT FILE_URL(file, 600) FROM files.f')); // This signed URL needs no login.
   const rss = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
   const before = rss();
   const sockets = await Promise.all(Array.from({ length: 400 }, () => getWithoutReading(server.url + url)));
@@ -78,7 +79,7 @@ longTest('unread downloads are bounded too, and only slow down the next one', { 
   sockets.forEach((socket) => socket.destroy());
 });
 
-test('what a text search keeps of a long text is little', async () => {
+test('a text search on a long string retains little memory', async () => {
   const rss = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
   const starts = Array.from({ length: 20 }, (_, i) => `${'a'.repeat(i + 1)}:*`).join(' & ');
   const before = rss();
@@ -88,12 +89,12 @@ test('what a text search keeps of a long text is little', async () => {
   assert.ok(isSanitized || rss() - before < 40, `${rss() - before} MB more`);
 });
 
-test('a request that needs more than a share is no matter of waiting', async () => {
+test("a request that alone exceeds the user's memory limit fails instead of waiting", async () => {
   await ana.fail("SELECT repeat('x', 500000) FROM generate_series(1, 150)", 'SQL_EXECUTION_ERROR',
     /limits\.(user_memory|max_result)_bytes/);
 });
 
-test('results that live queries keep are a part of the share', { timeout: 60_000 }, async () => {
+test("materialized live results count against the user's memory limit", { timeout: 60_000 }, async () => {
   await server.root().ok('CREATE NAMESPACE k');
   await server.root().ok("CREATE TABLE k.m (id BIGINT PRIMARY KEY, text TEXT) WITH (TYPE = 'USER')");
   await ana.ok("INSERT INTO k.m SELECT n, repeat('x', 1000) FROM generate_series(1, 3000) g(n)");
@@ -107,7 +108,7 @@ test('results that live queries keep are a part of the share', { timeout: 60_000
   await socket.close();
 });
 
-test('who takes nothing is cut off, who reads slowly is not', { timeout: 60_000 }, async () => {
+test('the write timeout closes a stalled client, but not a slow one', { timeout: 60_000 }, async () => {
   const strict = await Server.start({ config: { 'performance.write_timeout': 1 } });
   try {
     const held = async () =>
@@ -129,9 +130,9 @@ test('who takes nothing is cut off, who reads slowly is not', { timeout: 60_000 
   }
 });
 
-// Inserts, edits, the newest of a conversation by index, now and then much at once, and flushes, with small caches:
-// what grows then is a leak.
-longTest('memory levels off under a mixed load, and the metrics say where it is', { timeout: 120_000 }, async () => {
+// Runs inserts, updates, index scans for the newest messages of a conversation, occasional large reads, and flushes.
+// The caches are small, so any continued growth is a leak.
+longTest('memory levels off under a mixed load, and metrics account for it', { timeout: 120_000 }, async () => {
   const small = await Server.start({
     config: {
       'storage.durability': 'async',

@@ -1,5 +1,5 @@
-// What api/messages.def describes: the files made from it are current, and docs/wire.md has an example of each, which
-// is what the server answers.
+// Tests api/messages.def: the files generated from it are up to date, and docs/wire.md has an example of each message
+// that matches the server's actual response.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
@@ -21,7 +21,8 @@ let server: Server;
 let root: Client;
 before(async () => {
   const google = await FakeProvider.start();
-  const id_token = google.token('1089347', { nonce: 'E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM' }); // of the example
+  // The nonce is the one in the documented example.
+  const id_token = google.token('1089347', { nonce: 'E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM' });
   google.discovery = { authorization_endpoint: `${google.issuer}/page`, token_endpoint: `${google.issuer}/token` };
   google.intercept = (req, res) => req.url === '/token' && Boolean(res.end(JSON.stringify({ id_token })));
   server = await Server.start({
@@ -39,11 +40,12 @@ after(async () => {
   await server.stop();
 });
 
-test('the SDK types and the reference are those of api/messages.def', () => {
+test('the SDK types and the reference are up to date with api/messages.def', () => {
   assert.deepEqual(generated().filter(isStale).map((file) => file.path), [], 'run scripts/messages.ts');
 });
 
-// The same fields with values of the same type. Words that say what happened are the same too, up to an ellipsis.
+// assertAlike requires the same fields with values of the same types. For the fields listed here, the text must also be
+// equal, up to an ellipsis in the example.
 const words = ['type', 'change_type', 'status', 'code', 'sqlstate', 'error', 'message', 'hint', 'details', 'table'];
 function assertAlike(example: unknown, real: unknown, at: string): void {
   if (example === null || real === null) {
@@ -66,7 +68,7 @@ function assertAlike(example: unknown, real: unknown, at: string): void {
   }
 }
 
-test('HTTP: requests and answers', async () => {
+test('the documented HTTP examples match the responses of the server', async () => {
   const shown = new Set<string>();
   let tokens = { access_token: '', refresh_token: '' };
   for (const block of blocks('docs/wire.md', 'http')) {
@@ -92,7 +94,7 @@ test('HTTP: requests and answers', async () => {
   assert.deepEqual(all.endpoints.map((e) => `${e.method} ${e.path}`).filter((e) => !shown.has(e)), [], 'no example');
 });
 
-test('OpenAPI: every address that the server answers, who may ask, and what comes', async () => {
+test('the OpenAPI document lists every route with its authentication and response statuses', async () => {
   type Parameter = { name: string; in: string; required: boolean };
   type Operation = { security?: unknown[]; parameters?: Parameter[]; responses: Record<string, unknown> };
   const text = await (await fetch(`${server.url}/openapi.json`)).text();
@@ -106,12 +108,13 @@ test('OpenAPI: every address that the server answers, who may ask, and what come
     const query = operation.parameters?.filter((p) => p.in === 'query' && p.required).map((p) => `${p.name}=1`) ?? [];
     const reply = await fetch(`${server.url}${path.replace(/\{\w+\}/g, 'x')}?${query.join('&')}`, { method });
     const what = `${method} ${path}: ${reply.status} ${await reply.text()}`;
-    assert.equal(reply.status === 401, !operation.security && path !== '/metrics', what); // which this machine may see
+    // /metrics needs no login from the local machine.
+    assert.equal(reply.status === 401, !operation.security && path !== '/metrics', what);
     assert.ok(reply.status in operation.responses, what);
   }
   const routes = [...read('src/net/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
     .map(([, path, method, run]) => ({ path: path!, method, run }))
-    .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // their own documents describe them
+    .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // OAuth and MCP have their own specifications.
   assert.ok(routes.length > 20);
   const isAnswered = (route: typeof routes[0]) => described.some(({ method, path }) => method === route.method &&
     (path === route.path || (/.\/$/.test(route.path) && path.startsWith(route.path))));
@@ -119,7 +122,7 @@ test('OpenAPI: every address that the server answers, who may ask, and what come
   assert.deepEqual([...new Set(missing.map(({ run }) => run))], ['kl_net__ui'], 'older paths may be missing');
 });
 
-test('WebSocket: what both sides say', async () => {
+test('the documented WebSocket examples match the messages of the server', async () => {
   const shown: unknown[] = [];
   for (const block of blocks('docs/wire.md', 'websocket')) {
     const socket = await Socket.open(root, { header: false, path: '/v1/ws' });

@@ -1,5 +1,5 @@
-// GET /metrics: a valid text, values that move by exactly what happened, who may read it, and that it comes when the
-// server is busy.
+// Tests GET /metrics: the text format is valid, values change by exactly the expected amounts, access is restricted,
+// and the endpoint responds while the server is busy.
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
@@ -33,13 +33,13 @@ after(async () => {
   await server.stop();
 });
 
-// Keeps a thread of the query pool busy for 300 ms, on any machine: then its time is over.
+// Occupies a thread of the query pool for 300 ms on any machine, by running a very long query until it times out.
 async function busy(): Promise<void> {
   const endless = "SELECT COUNT(*) FROM m.many a, m.many b, m.many c, m.many d WHERE a.v || b.v || c.v || d.v = 'x'";
   await root.fail(`SET statement_timeout = 300; ${endless}`, 'SQL_EXECUTION_ERROR', /timeout/);
 }
 
-// By how much each of these rose while `run` did its work.
+// Returns the amount by which each named metric increased while `run` executed.
 async function moved(names: string[], run: () => Promise<unknown>): Promise<Record<string, number>> {
   const from = await scrape(server.url);
   await run();
@@ -47,10 +47,10 @@ async function moved(names: string[], run: () => Promise<unknown>): Promise<Reco
   return Object.fromEntries(names.map((name) => [name, to.get(name) - from.get(name)]));
 }
 
-// What a client that is not on this machine, but behind a proxy on it, is told.
+// These headers make a request appear to come from a remote client through a local proxy.
 const remote = { 'x-forwarded-for': '203.0.113.7' };
 
-// Sends bytes, answers all that came until the server closed the connection.
+// Sends raw bytes, and returns everything that the server sent before it closed the connection.
 async function raw(bytes: string): Promise<string> {
   return await new Promise((done, fail) => {
     const socket = connect(server.port, '127.0.0.1', () => socket.write(bytes));
@@ -61,8 +61,8 @@ async function raw(bytes: string): Promise<string> {
   });
 }
 
-describe('what is counted', { concurrency: false }, () => {
-  test('the server itself', async () => {
+describe('metric values', { concurrency: false }, () => {
+  test('build and process metrics describe the running server', async () => {
     const m = await scrape(server.url);
     const health = (await (await fetch(`${server.url}/health`)).json()) as { version: string };
     const build = m.families.find((f) => f.name === 'kalamdb_build_info')!.samples[0]!;
@@ -81,7 +81,7 @@ describe('what is counted', { concurrency: false }, () => {
     });
   });
 
-  test('requests and answers', async () => {
+  test('HTTP requests and responses are counted', async () => {
     const names = [
       'http_requests_total', 'http_responses_total{class="2xx"}', 'http_responses_total{class="4xx"}',
       'http_request_duration_seconds_count'
@@ -93,13 +93,13 @@ describe('what is counted', { concurrency: false }, () => {
       assert.equal((await fetch(`${server.url}/nowhere`)).status, 404);
       assert.equal((await fetch(`${server.url}/v1/api/sql`)).status, 405);
       assert.match(await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
-        /^HTTP\/1.1 413 /); // h2o answers by itself
+        /^HTTP\/1.1 413 /); // h2o sends this response itself.
     });
-    // the page before counts among the answers, the page after among the requests
+    // The first scrape adds to the response count, and the second scrape to the request count.
     assert.deepEqual(Object.values(rose), [9, 6, 3, 8]);
   });
 
-  test('a worker that waits for messages is no slow request', async () => {
+  test('a long poll on a topic is excluded from the request durations', async () => {
     await root.message('CREATE TOPIC m.quiet');
     const names = ['http_responses_total{class="2xx"}', 'http_request_duration_seconds_count'];
     const poll = { topic_id: 'm.quiet', group_id: 'g', timeout_seconds: 1 };
@@ -107,7 +107,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.deepEqual(Object.values(rose), [2, 1], 'the page before, and the poll');
   });
 
-  test('durations', async () => {
+  test('a slow statement is recorded in the duration histogram', async () => {
     const of = (what: string): string => `http_request_duration_seconds_${what}`;
     const names = [
       of('sum'), of('bucket{le="0.16384"}'), of('count'), 'slow_statements_total',
@@ -119,7 +119,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.deepEqual(counts, [2, 1, 1]);
   });
 
-  test('errors by code', async () => {
+  test('errors are counted by code and reason', async () => {
     const names =
       ['CONSTRAINT', 'NOT_FOUND'].map((reason) => `errors_total{code="SQL_EXECUTION_ERROR",reason="${reason}"}`);
     names.push('errors_total{code="INVALID_SQL",reason="INVALID_SQL"}',
@@ -135,7 +135,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.deepEqual(Object.values(rose), [1, 2, 1, 1]);
   });
 
-  test('statements and commits', async () => {
+  test('statements and commits are counted', async () => {
     const names = [
       'statements_total', 'writes_total', 'commit_duration_seconds_count', 'commit_commands_count',
       'commit_commands_sum', 'commit_commands_bucket{le="1"}'
@@ -154,7 +154,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.ok(rose.statements_total! >= 6);
   });
 
-  test('commands that share a commit', async () => {
+  test('commands that share a commit are all counted', async () => {
     const rose = await moved(['commit_commands_count', 'commit_commands_sum'], async () => {
       await Promise.all(
         Array.from({ length: 40 }, (_, i) => root.message(`INSERT INTO m.t VALUES (${2000 + i}, 'x')`)));
@@ -163,7 +163,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.ok(rose.commit_commands_count! >= 1 && rose.commit_commands_count! <= 40);
   });
 
-  test('caches', async () => {
+  test('cache hits and misses are counted', async () => {
     await root.message("INSERT INTO m.t VALUES (3000, 'x')");
     assert.equal(await root.value('SELECT v FROM m.t WHERE id = 3000'), 'x');
     const names =
@@ -178,14 +178,14 @@ describe('what is counted', { concurrency: false }, () => {
     assert.ok(m.get('plan_cache_entries') > 0 && m.get('row_cache_bytes') > 0);
   });
 
-  test('STREAM rows', async () => {
+  test('STREAM rows and their bytes are counted', async () => {
     const rose = await moved(
       ['stream_rows', 'stream_bytes'], () => root.message(`INSERT INTO m.st VALUES ('${'x'.repeat(5000)}'), ('b')`));
     assert.equal(rose.stream_rows, 2);
     assert.ok(rose.stream_bytes! > 5000 && rose.stream_bytes! < 6000);
   });
 
-  test('live queries', async () => {
+  test('live clients, subscriptions and deliveries are counted', async () => {
     const names = [
       'connections{protocol="websocket"}', 'http_responses_total{class="1xx"}', 'live_clients', 'live_subscriptions',
       'live_deliveries_total'
@@ -208,11 +208,11 @@ describe('what is counted', { concurrency: false }, () => {
     });
   });
 
-  test('connections, and those for which there is no room', async () => {
+  test('accepted and rejected connections are counted', async () => {
     const before = await scrape(server.url);
     const sockets = Array.from({ length: 60 }, () => {
       const socket = connect(server.port, '127.0.0.1', () => socket.write('GET /health HTTP/1.1\r\nhost: x\r\n\r\n'));
-      return socket.on('error', () => undefined); // the close follows
+      return socket.on('error', () => undefined); // A close event follows the error.
     });
     const answered = await Promise.all(
       sockets.map(
@@ -223,7 +223,7 @@ describe('what is counted', { concurrency: false }, () => {
     assert.ok(taken > 0 && taken <= 50, `${taken} of 60 were taken`);
     let refused = 60 - taken;
     const after = await eventually(async () => {
-      refused++; // unless there is room for this one
+      refused++; // Counts this scrape as rejected unless it succeeds.
       const m = await scrape(server.url);
       refused--;
       return m;
@@ -234,9 +234,10 @@ describe('what is counted', { concurrency: false }, () => {
 });
 
 describe('when the server is busy', () => {
-  test('the page comes while the query pool is full, and shows it', async () => {
+  test('/metrics responds while the query pool is full, and reports the queue', async () => {
     let m: Metrics | undefined;
-    for (let round = 0; round < 3 && m === undefined; round++) { // the queries can time out while the test is paused
+    for (let round = 0; round < 3 && m === undefined; round++) {
+      // The queries can time out while the test process is paused, so this tries up to three times.
       let ended = 0;
       const queries = Array.from({ length: 6 }, () => busy().finally(() => ended++));
       while (m === undefined && ended < 6) {
@@ -252,7 +253,7 @@ describe('when the server is busy', () => {
     assert.equal(idle.get('writer_queue_length{writer="0"}'), 0);
   });
 
-  test('many ask at a time', async () => {
+  test('concurrent scrapes succeed or are rejected as overloaded', async () => {
     closeConnections();
     await eventually(async () =>
       assert.ok((await scrape(server.url)).get('connections{protocol="http"}') <= 10));
@@ -269,7 +270,7 @@ describe('when the server is busy', () => {
     assert.ok(replies.some((r) => r.status === 200));
   });
 
-  test('the server stops while it is asked', async () => {
+  test('the server shuts down cleanly while it is being scraped', async () => {
     const other = await Server.start();
     let answered = 0;
     const askers = Array.from({ length: 8 }, async () => {
@@ -279,24 +280,25 @@ describe('when the server is busy', () => {
           answered++;
         }
       } catch {
-        // it takes no more
+        // The server no longer accepts requests.
       }
     });
     await eventually(() => assert.ok(answered > 20, 'too few answers'));
-    await other.stop(); // fails unless it ends well
+    await other.stop(); // Fails unless the server exits cleanly.
     await Promise.all(askers);
   });
 });
 
-describe('who may read it', () => {
-  test('from elsewhere: service, dba and system', async () => {
+describe('access to /metrics', () => {
+  test('a remote client needs the service, dba or system role', async () => {
     const status = async (headers: Record<string, string>): Promise<number> =>
       (await fetch(`${server.url}/metrics`, { headers: { ...remote, ...headers } })).status;
     const as = async (role: string): Promise<number> =>
       status({ authorization: `Bearer ${(await server.createUser(`m_${role}`, role)).token}` });
     assert.equal(await status({}), 401);
     assert.equal(await status({ authorization: 'Bearer nonsense' }), 401);
-    assert.equal(await status({ authorization: `Bearer ${server.rootToken()}` }), 401); // of this machine only
+    // The root token works only locally.
+    assert.equal(await status({ authorization: `Bearer ${server.rootToken()}` }), 401);
     assert.equal(await as('user'), 403);
     assert.equal(await as('service'), 200);
     assert.equal(await as('dba'), 200);
@@ -304,7 +306,7 @@ describe('who may read it', () => {
     assert.deepEqual(Object.keys((await refused.json()) as object), ['error', 'message']);
   });
 
-  test('everybody with metrics.public', async () => {
+  test('metrics.public allows access without authentication', async () => {
     const open = await Server.start({ config: { 'metrics.public': true } });
     try {
       assert.ok((await scrape(open.url, remote)).get('uptime_seconds') >= 0);
@@ -313,7 +315,7 @@ describe('who may read it', () => {
     }
   });
 
-  test('HEAD has no body, POST is refused', async () => {
+  test('HEAD returns no body, and POST is rejected', async () => {
     const head = await fetch(`${server.url}/metrics`, { method: 'HEAD' });
     assert.deepEqual([head.status, await head.text()], [200, '']);
     assert.equal((await fetch(`${server.url}/metrics`, { method: 'POST' })).status, 405);

@@ -1,5 +1,5 @@
-// Counters, keys and temporary tables where one request cannot show them: beside others, after a crash, in a backup.
-// The statements themselves are in tests/sql/migrations.slt and sequences.slt.
+// Tests sequences, primary keys and temporary tables in situations that a single request cannot cover: concurrent
+// clients, crashes and backups. The statements themselves are tested in tests/sql/migrations.slt and sequences.slt.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -26,19 +26,20 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('open transactions draw ids side by side, and none comes again after a crash', async () => {
+test('concurrent transactions get distinct ids, and no id is reused after a crash', async () => {
   const [a, b] = [await connect(), await connect()];
   const insert = 'INSERT INTO "Counted" DEFAULT VALUES RETURNING id';
-  await a.rows('CREATE TABLE "Counted" (id SERIAL)'); // no key, which would make an insert pass over ids
+  // The table has no primary key, because an insert would skip ids that exist in the key.
+  await a.rows('CREATE TABLE "Counted" (id SERIAL)');
   await Promise.all([a.rows('BEGIN ISOLATION LEVEL SERIALIZABLE'), b.rows('BEGIN')]);
   assert.deepEqual([await a.value(insert), await b.value(insert), await a.value('SELECT lastval()')], ['1', '2', '1']);
   await b.rows('COMMIT');
-  await a.rows('COMMIT'); // the lower id commits last
+  await a.rows('COMMIT'); // The transaction with the lower id commits last.
   await crash();
   assert.equal(await server.root().value('INSERT INTO public.counted DEFAULT VALUES RETURNING id'), 3);
 });
 
-test('a counter comes back with a backup, and goes with its user', async () => {
+test('a sequence is restored from a backup, and erased with its user', async () => {
   const root = server.root(), insert = 'INSERT INTO "Kept"."_Own" DEFAULT VALUES RETURNING id';
   await root.ok('CREATE USER TABLE "Kept"."_Own" (id INT GENERATED ALWAYS AS IDENTITY)');
   let ann = await server.createUser('ann');
@@ -54,7 +55,7 @@ test('a counter comes back with a backup, and goes with its user', async () => {
   assert.equal(await ann.value(insert), 1);
 });
 
-test('another leader counts on', async (t) => {
+test('a new leader continues a sequence', async (t) => {
   const nodes = await startCluster(), insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   const leader = await findLeader(nodes), others = nodes.filter((node) => node !== leader);
@@ -65,11 +66,11 @@ test('another leader counts on', async (t) => {
   assert.deepEqual(await eventually(() => next.root().rows(`${insert}, n`)), [[2, 71]]);
 });
 
-test('a key that is added, and a lock, give way to who writes meanwhile', async () => {
+test('ADD PRIMARY KEY and LOCK conflict with concurrent writes', async () => {
   const a = await connect(), bob = await server.createUser('bob');
   await a.rows('CREATE USER TABLE keyed (id INT); CREATE TABLE locked (id INT)');
   await a.rows('BEGIN; ALTER TABLE keyed ADD PRIMARY KEY (id)');
-  await bob.ok('INSERT INTO keyed VALUES (1), (1)'); // into a partition that the transaction has not seen
+  await bob.ok('INSERT INTO keyed VALUES (1), (1)'); // writes to a partition that the transaction has not read
   await assert.rejects(a.rows('COMMIT'), state('40001'));
   await assert.rejects(a.rows('ALTER TABLE keyed ADD PRIMARY KEY (id)'), state('23505'));
   await a.rows('BEGIN; LOCK locked; INSERT INTO keyed VALUES (1)');
@@ -82,7 +83,7 @@ test('a key that is added, and a lock, give way to who writes meanwhile', async 
   a.close();
 });
 
-test('a temporary table is its connection\'s alone', async () => {
+test('a temporary table is visible only to its own connection', async () => {
   const [a, b] = [await connect(), await connect()];
   const listed = "SELECT namespace_id FROM system.tables WHERE table_name = 'same'";
   await a.rows('CREATE TABLE same (n INT); INSERT INTO same VALUES (1); CREATE VIEW over AS SELECT n FROM same');

@@ -1,6 +1,6 @@
-// Everything at once: tables, columns, indexes, views and users come and go while others write, read, subscribe, move
-// rows to files and back them up. What a statement answers depends on luck. What must not happen: an internal error, a
-// server that ends, a data directory that does not add up.
+// Stress test that creates and drops tables, columns, indexes, views and users while other clients write, read,
+// subscribe, flush and run backups. The result of each statement depends on timing and is not checked. The test fails
+// on an internal error, a server crash, or an inconsistent data directory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { check } from './lib/cold.js';
@@ -8,7 +8,7 @@ import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
-test('leaves nothing behind that is wrong', { timeout: 300_000 }, async () => {
+test('a random concurrent workload causes no internal error or corruption', { timeout: 300_000 }, async () => {
   const random = seeded('mixture');
   const server = await Server.start({ config: { 'user_management.deletion_grace_period_days': 0 } });
   const root = server.root();

@@ -1,4 +1,5 @@
-// Consumer lag in system.problems, the histogram of flush durations, system.nodes and the logging of internal errors.
+// Tests consumer lag in system.problems, the histogram of flush durations, system.nodes, and the logging of internal
+// errors.
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

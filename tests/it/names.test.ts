@@ -1,4 +1,4 @@
-// A column has one name: as it was made, in every answer.
+// Tests that every result reports a column under the name with which it was created.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from './lib/copy.js';
@@ -51,7 +51,7 @@ test('a column keeps the spelling of its name', async () => {
   assert.match(JSON.stringify(await root.rows('SHOW CREATE TABLE n.m')), /\\"userName\\" TEXT/);
 });
 
-test('what has no effect is said', async () => {
+test('CREATE TABLE reports ignored options and created namespaces, and CLUSTER LIST points to the CLI', async () => {
   assert.match(
     await root.message(`CREATE TABLE n.s (id INT) WITH (TYPE='STREAM', TTL_SECONDS=10, FLUSH_POLICY='rows:10')`),
     /created successfully. Notice: FLUSH_POLICY has no effect/);

@@ -1,4 +1,5 @@
-// OAuth for clients of /mcp: the documents, the page, and what a hostile client or a thief gets from them.
+// Tests OAuth for clients of /mcp: the metadata documents, the consent page, and attacks by a hostile client or with a
+// stolen code.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import './lib/assert.js';
@@ -24,7 +25,7 @@ const ask = (token?: string) => fetch(`${server.url}/mcp`, {
 });
 const json = async (url: string) => await (await fetch(url)).json() as Record<string, unknown>;
 
-test('a refusal leads to the documents', async () => {
+test('a 401 response points to the OAuth metadata documents', async () => {
   const [nothing, wrong] = [await ask(), await ask(`kalam_${'0'.repeat(80)}`)];
   const document = `${server.url}/.well-known/oauth-protected-resource/mcp`;
   assert.deepEqual([nothing.status, wrong.status], [401, 401]);
@@ -39,7 +40,7 @@ test('a refusal leads to the documents', async () => {
   assert.deepEqual(issuer.scopes_supported, ['read', 'write', 'write:shared', 'define', 'topic']);
 });
 
-test('a sign-in ends in an ordinary token, which its owner sees and ends', async () => {
+test('a sign-in creates an ordinary agent token, which its owner can list and drop', async () => {
   const s = await SignIn.begin(server.url, { client_name: "Alice's editor" }, { state: 'a b&c=ü' });
   const back = await s.allow('alice');
   assert.equal(back.origin + back.pathname, BACK);
@@ -54,7 +55,7 @@ test('a sign-in ends in an ordinary token, which its owner sees and ends', async
   assert.equal((await ask(token.access_token)).status, 401);
 });
 
-test('the token has what was asked for, ticked, and is allowed to the account', async () => {
+test('a token has only the scopes that were requested, approved and permitted for the account', async () => {
   const scopeOf = async (scope: string, boxes: string[]) => {
     const s = await SignIn.begin(server.url, {}, { scope });
     await s.allow('alice', boxes);
@@ -67,7 +68,7 @@ test('the token has what was asked for, ticked, and is allowed to the account', 
   assert.equal(await scopeOf('openid offline_access', ['write']), 'read write');
 });
 
-test('the page says who asks and where to, runs nothing, and cannot be framed', async () => {
+test('the consent page names the client and its redirect target, runs no scripts, and cannot be framed', async () => {
   const client = { client_name: '<script>"\u202eevil\n', redirect_uris: ['https://evil.example/cb'] };
   const s = await SignIn.begin(server.url, client, { scope: 'write:shared' });
   const reply = await fetch(`${s.url}&x='"><b>`);
@@ -82,7 +83,7 @@ test('the page says who asks and where to, runs nothing, and cannot be framed', 
   assert.match(denied.headers.get('location')!, /^https:\/\/evil\.example\/cb\?error=access_denied&iss=/);
 });
 
-test('addresses that cannot be registered', async () => {
+test('registration rejects unsafe redirect URIs', async () => {
   const refused = ['http://evil.example/', 'http://localhost.evil.example/', 'http://localhost@evil.example/',
     'http://127.0.0.1:80@evil.example/', 'https://good.example@evil.example/', 'https://good.example\\@evil.example/',
     'https://a.example/#x', 'https:evil.example', '//evil.example', 'javascript:alert(1)', 'JavaScript:alert(1)',
@@ -94,7 +95,7 @@ test('addresses that cannot be registered', async () => {
   assert.equal((await register(server.url, { grant_types: ['password'] })).error, 'invalid_client_metadata');
 });
 
-test('a wrong request ends on our page, at the form too', async () => {
+test('an invalid authorization request gets an error page and no redirect, also when the form is posted', async () => {
   const uris = [BACK, 'https://app.example/cb', 'editor://signed-in'];
   const s = await SignIn.begin(server.url, { redirect_uris: uris });
   const id = s.url.searchParams.get('client_id')!;
@@ -118,7 +119,7 @@ test('a wrong request ends on our page, at the form too', async () => {
   }
 });
 
-test('a code is of no use to anybody else, and works once', async () => {
+test('an authorization code works only for its client, and only once', async () => {
   const s = await SignIn.begin(server.url);
   const other = await register(server.url, { client_name: 'Other' });
   await s.allow('alice');
@@ -144,7 +145,7 @@ test('a code is of no use to anybody else, and works once', async () => {
   assert.equal(racing.filter((t) => t.access_token).length, 1);
 });
 
-test('a code ends after a minute, and with the password', async () => {
+test('an authorization code expires after a minute or when the password changes', async () => {
   const s = await SignIn.begin(server.url);
   await server.root().ok(`CREATE USER 'bob' WITH PASSWORD '${PASSWORD}' ROLE 'user' EMAIL 'bob@example.com'`);
   await s.allow('Bob@example.com');
@@ -155,7 +156,7 @@ test('a code ends after a minute, and with the password', async () => {
   assert.match((await s.exchange()).error_description!, /account has changed/);
 });
 
-test('passwords are not guessed faster here than at the login', async () => {
+test('password attempts on the consent page are throttled like logins', async () => {
   const s = await SignIn.begin(server.url);
   const guess = (user: string, password: string) => consent(s.url, { user, password });
   const [unknown, known] = [await guess('nobody', 'x'), await guess('alice', 'x')];

@@ -1,4 +1,5 @@
-// Tokens of identity providers: whom they let in and whom not, keys that change, providers that misbehave, a cluster.
+// Tests tokens from identity providers: which tokens are accepted, key rotation, providers that misbehave, and
+// clusters.
 import assert from 'node:assert/strict';
 import { createHmac, randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -15,7 +16,7 @@ const NOTES = "CREATE NAMESPACE app; CREATE TABLE app.notes (id BIGINT PRIMARY K
 const whoIs = (client: Client) => client.value('SELECT CURRENT_USER()');
 const refused = (client: Client, why?: RegExp) => client.fail('SELECT 1', 'INVALID_CREDENTIALS', why);
 
-/** Logs in by a message, and subscribes without waiting for the answer. */
+/** Opens a WebSocket, sends an authenticate message, and subscribes without waiting for the response. */
 async function follow(client: Client): Promise<Socket> {
   const socket = await Socket.open(client, { header: false });
   socket.send({ type: 'authenticate', method: 'jwt', token: client.token });
@@ -58,7 +59,7 @@ describe('tokens', () => {
   after(() => server.stop());
   const ofTwo = (sub: string) => as(two.token(sub, { aud: 'authenticated', azp: 'https://app.example' }));
 
-  test('the first request makes an account of role user, whatever the token says', async () => {
+  test('the first request creates an account with role user, regardless of the claims', async () => {
     const ada = as(one.token('auth0|ada', { role: 'system', token_type: 'access', email: 'ada@example.org' }));
     await Promise.all([1, 2, 3, 4, 5].map((id) => ada.ok('INSERT INTO app.notes VALUES ($1)', [id])));
     await ada.fail('SELECT * FROM system.users', 'PERMISSION_DENIED');
@@ -70,7 +71,7 @@ describe('tokens', () => {
     assert.equal((await ada.rows('SELECT id FROM app.notes')).length, 5);
   });
 
-  test('an e-mail address that is not verified is not kept', async () => {
+  test('an unverified email address is not stored', async () => {
     const token = one.token('eve', { email: 'ada@example.org', email_verified: false });
     const me = await fetch(`${server.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${token}` } });
     const { user } = await me.json() as { user: { id: string; email: string | null } };
@@ -81,10 +82,11 @@ describe('tokens', () => {
     assert.equal(await verified.value('SELECT auth.email()'), 'eve@example.org');
   });
 
-  test('ids: a UUID stays, what cannot be an id is hashed', async () => {
+  test('a UUID subject is used as the user id, and a subject that is not a valid id is hashed', async () => {
     const uuid = randomUUID();
     assert.equal(await whoIs(ofTwo(uuid)), uuid);
-    const upper = `A${uuid.slice(1).toUpperCase()}`; // auth.uid() would be equal to another account's UUID
+    // Without the prefix, auth.uid() could equal the UUID of another account.
+    const upper = `A${uuid.slice(1).toUpperCase()}`;
     assert.equal(await whoIs(ofTwo(upper)), `no_2:${upper}`);
     const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => whoIs(as(one.token(sub)))));
     assert.equal(new Set(odd).size, 3);
@@ -92,7 +94,7 @@ describe('tokens', () => {
     assert.equal(await whoIs(as(one.token('root'))), 'one:root');
   });
 
-  test('every algorithm; an audience among others; clocks that differ a little', async () => {
+  test('every algorithm, a list of audiences and a small clock skew are accepted', async () => {
     const keys = [...one.keys, ...['RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((alg) => ({ ...rsa, alg }))];
     for (const key of keys) {
       const token = one.token('ben', { aud: ['other', 'app'], nbf: now() + 30 }, key);
@@ -101,7 +103,7 @@ describe('tokens', () => {
     await whoIs(as(signJwt(one.keys[0], one.claims('ben'), { kid: undefined, typ: 'at+jwt' })));
   });
 
-  test('hostile tokens open nothing and make no account', async () => {
+  test('forged and invalid tokens are rejected, and create no account', async () => {
     const [key, stranger] = [one.keys[0], makeKey('ES256')];
     const claims = one.claims('mallory');
     const [head, , signature] = one.token('ben').split('.');
@@ -156,7 +158,7 @@ describe('tokens', () => {
     assert.equal(await root.value('SELECT count(*) FROM system.users'), accounts);
   });
 
-  test('an account belongs to its issuer, and a local one to none', async () => {
+  test('only the issuer of an account can log in to it, and no provider can log in to a local account', async () => {
     const [first, local, bare] = [randomUUID(), randomUUID(), randomUUID()];
     await whoIs(as(one.token(first)));
     await server.createUser(local);
@@ -171,7 +173,7 @@ describe('tokens', () => {
     }
   });
 
-  test('an administrator makes accounts beforehand, and changes roles', async () => {
+  test('an administrator can create accounts in advance and change their roles', async () => {
     await root.ok(`CREATE USER 'one:boss' WITH OAUTH '{"issuer": "${one.issuer}"}' ROLE dba`);
     const boss = as(one.token('boss'));
     await boss.ok('SELECT * FROM system.users');
@@ -179,7 +181,7 @@ describe('tokens', () => {
     await boss.fail('SELECT * FROM system.users', 'PERMISSION_DENIED');
   });
 
-  test('a dropped user stays out, also when erased', async () => {
+  test('a dropped user cannot log in, even after erasure', async () => {
     const dave = as(one.token('dave'));
     const socket = await Socket.open(dave);
     await root.ok("DROP USER 'one:dave'");
@@ -192,7 +194,7 @@ describe('tokens', () => {
     assert.deepEqual(await root.rows("SELECT 1 FROM system.users WHERE user_id = 'one:dave'"), []);
   });
 
-  test('logout ends that token alone', async () => {
+  test('logout revokes only the token that was used', async () => {
     const [phone, laptop] = [as(one.token('erin', { jti: '1' })), as(one.token('erin', { jti: '2' }))];
     await whoIs(phone);
     assert.equal((await phone.post('/v1/api/auth/logout', '')).status, 200);
@@ -201,7 +203,7 @@ describe('tokens', () => {
     assert.equal((await laptop.post('/v1/api/auth/refresh', '')).status, 401);
   });
 
-  test('WebSocket: messages wait for the account; a new token prolongs the connection, none ends it', async () => {
+  test('WebSocket: messages wait for account creation, and the connection expires with its latest token', async () => {
     const [short, prolonged] = await Promise.all(['fay', 'gus'].map((sub) => follow(as(one.token(sub)))));
     for (const socket of [short, prolonged]) {
       assert.deepEqual((await socket.take(2)).map((m) => m.type), ['auth_success', 'subscription_ack']);
@@ -219,7 +221,7 @@ describe('tokens', () => {
     assert.match(JSON.stringify(await wrong.find((m) => m.type === 'auth_error')), /not meant for this server/);
   });
 
-  test('policies see the claims of the token, and the id', async () => {
+  test("policies can use the token's claims and the user id", async () => {
     await root.all(`CREATE TABLE app.plans (id BIGINT PRIMARY KEY, team TEXT, owner UUID) WITH (TYPE = 'SHARED');
       ALTER TABLE app.plans ENABLE ROW LEVEL SECURITY;
       CREATE POLICY of_team ON app.plans FOR SELECT
@@ -239,14 +241,14 @@ describe('tokens', () => {
     await socket.close();
   });
 
-  test('system.settings has the providers', async () => {
+  test('system.settings lists the providers', async () => {
     assert.equal(await root.value("SELECT value FROM system.settings WHERE name = 'oauth.providers.no_2.issuer'"),
       two.issuer);
   });
 });
 
 describe('keys and providers', { concurrency: true }, () => {
-  test('a new key is fetched when it is met, and unknown ones at a bounded rate', async () => {
+  test('an unknown key id triggers a rate-limited key fetch', async () => {
     const provider = await FakeProvider.start();
     await withServer(provider.settings('p', { client_id: 'app', audience: [] }), async (server) => {
       await whoIs(holder(server, provider.token('ada')));
@@ -260,7 +262,7 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('keys are renewed: they outlast an outage, but not their withdrawal', async () => {
+  test('cached keys survive a provider outage, and are dropped when the provider withdraws them', async () => {
     const provider = await FakeProvider.start();
     await withServer({ ...provider.settings('p'), 'oauth.key_refresh_secs': 1 }, async (server) => {
       const ada = holder(server, provider.token('ada'));
@@ -275,7 +277,7 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('providers that misbehave are a 503 for their own users, and nothing to others', async () => {
+  test('a misbehaving provider causes a 503 for its own users and does not affect others', async () => {
     const good = await FakeProvider.start();
     const trouble: Record<string, [Partial<FakeProvider>, RegExp]> = {
       silent: [{ intercept: () => true }, /the time for it is over/],
@@ -308,7 +310,7 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('a provider that hangs does not hold up the end of the server', async () => {
+  test('a provider that hangs does not delay shutdown', async () => {
     const provider = Object.assign(await FakeProvider.start(), { intercept: () => true });
     await withServer(provider.settings('p'), async (server) => {
       const socket = await follow(holder(server, provider.token('ada')));
@@ -319,7 +321,7 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('jwks_uri needs no discovery; Google leaves out the scheme; without auto_provision nobody is new', async () => {
+  test("jwks_uri skips discovery, Google's issuer needs no scheme, and auto_provision can be disabled", async () => {
     const provider = await FakeProvider.start();
     const issuer = 'https://accounts.google.com';
     const settings = provider.settings('google', { issuer, jwks_uri: `${provider.issuer}/keys` });
@@ -343,7 +345,7 @@ describe('keys and providers', { concurrency: true }, () => {
     await server.stop();
   });
 
-  test('settings that would be unsafe stop the start', async () => {
+  test('the server does not start with unsafe provider settings', async () => {
     const p = 'oauth.providers.p';
     const wrong: [Config, RegExp][] = [
       [{ [`${p}.issuer`]: 'https://id.example' }, /p\.audience or client_id is needed/],
@@ -355,7 +357,7 @@ describe('keys and providers', { concurrency: true }, () => {
   });
 });
 
-test('in a cluster any server makes the account, once', async () => {
+test('in a cluster, any node can create the account, and it is created once', async () => {
   const provider = await FakeProvider.start();
   const nodes = await startCluster({
     each: (id) => ({ config: provider.settings('p', { audience: id === 3 ? ['app', 'more'] : ['app'] }) }),

@@ -1,4 +1,5 @@
-// Tokens as real identity providers issue them: addresses in mixed case, Cognito's access tokens, and large key sets.
+// Tests tokens as real identity providers issue them: email addresses in mixed case, Cognito's access tokens, and large
+// key sets.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { FakeProvider, holder, makeKey, now } from './lib/providers.js';
@@ -18,13 +19,13 @@ after(() => server.stop());
 const as = (...token: Parameters<FakeProvider['token']>) => holder(server, provider.token(...token));
 const stored = (sub: string) => server.root().value('SELECT email FROM system.users WHERE user_id = $1', [`p:${sub}`]);
 
-test('an address is converted to lower case, in the claims and in the account', async () => {
+test('an email address is converted to lowercase in the claims and in the account', async () => {
   const grace = as('grace', { email: 'Grace.H@Example.org', team: 'Navy' });
   assert.deepEqual(await grace.rows("SELECT auth.email(), auth.jwt() ->> 'team'"), [['grace.h@example.org', 'Navy']]);
   assert.equal(await stored('grace'), 'grace.h@example.org');
 });
 
-test('the address of an account follows the newest token that has a verified one', async () => {
+test("an account's email address follows the newest token that has a verified one", async () => {
   const old = as('ada', { email: 'old@example.org', iat: now() - 300 });
   await old.ok('SELECT 1');
   await as('ada', { email: 'New@example.org' }).ok('SELECT 1');
@@ -42,7 +43,7 @@ test('an account that is created at its first login has the storage quota of a s
   assert.deepEqual(await as('dora').rows('SELECT limit_bytes FROM system.quotas'), [[String(1 << 30)]]);
 });
 
-test('client_id is the audience of a token without aud, and of no other', async () => {
+test('client_id is used as the audience only if the token has no aud claim', async () => {
   const status = async (claims: object) =>
     (await as('ben', { aud: undefined, token_use: 'access', ...claims }).sql('SELECT 1')).http;
   assert.equal(await status({ client_id: 'app' }), 200);

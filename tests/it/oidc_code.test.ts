@@ -1,4 +1,5 @@
-// Logins by authorization code: at a real provider, by hand and by kalam; and at one that answers what it should not.
+// Tests logins with an authorization code: against a real provider, both through the API and with kalam, and against a
+// fake provider that returns invalid tokens.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -12,7 +13,7 @@ import {
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
 
-describe('a real provider, and a follower of a cluster', { skip: lacksProvider }, () => {
+describe('login with a real provider at a follower', { skip: lacksProvider }, () => {
   let nodes: Server[], server: Server, issuer: string, port: number, back: string;
   before(async () => {
     port = await freePort();
@@ -33,7 +34,7 @@ describe('a real provider, and a follower of a cluster', { skip: lacksProvider }
   });
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
-  test('a code becomes a session, once', async () => {
+  test('a code can be exchanged for a session only once', async () => {
     const { providers } = await (await fetch(`${server.url}/v1/api/auth/status`)).json() as { providers: unknown };
     assert.deepEqual(providers, [{ name: 'work' }, { name: 'open' }]);
     for (const provider of ['work', 'open']) {
@@ -48,7 +49,7 @@ describe('a real provider, and a follower of a cluster', { skip: lacksProvider }
     assert.deepEqual(shown, [['****']]);
   });
 
-  test('not without its verifier, not at another provider, not for a dropped user', async () => {
+  test('the exchange fails with a wrong verifier, at another provider, and for a dropped user', async () => {
     for (const wrong of [{ code_verifier: 'x'.repeat(43) }, { iss: undefined }, { provider: 'open' }]) {
       const code = await getCode(server, 'work', back, 'ben');
       assert.equal((await postAuth(server, 'exchange', { ...code, ...wrong })).http, 401, JSON.stringify(wrong));
@@ -59,7 +60,7 @@ describe('a real provider, and a follower of a cluster', { skip: lacksProvider }
     assert.match(message as string, /was dropped/);
   });
 
-  test('the ID token that an app has got for itself is a bearer token', async () => {
+  test('an ID token that an app obtained itself works as a bearer token', async () => {
     const code_verifier = 'v'.repeat(43);
     const client = { client_id: 'public', redirect_uri: back };
     const query = new URLSearchParams({ ...client, response_type: 'code', scope: 'openid email',
@@ -83,7 +84,7 @@ describe('a real provider, and a follower of a cluster', { skip: lacksProvider }
     return { status: (await ended)[0], out: await out, said };
   }
 
-  test('kalam --provider', async () => {
+  test('kalam --provider logs in through the browser, and reports a denied login', async () => {
     const { status, out, said } = await kalam('dave');
     assert.deepEqual([status, out.trim().split(/\s+/)], [0, ['me', 'work:dave']], said);
     const nobody = await kalam('');
@@ -92,7 +93,7 @@ describe('a real provider, and a follower of a cluster', { skip: lacksProvider }
   });
 });
 
-test('what a token endpoint answers is checked like any token', async () => {
+test('an ID token from the token endpoint is validated like any other token', async () => {
   const provider = await FakeProvider.start();
   const code_verifier = 'v'.repeat(43);
   const nonce = challengeOf(code_verifier);

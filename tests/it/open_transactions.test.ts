@@ -1,4 +1,5 @@
-// Transactions that outlive a request: what they see, what ends them, and that no update of anybody is lost.
+// Tests transactions that span several requests: their visibility rules, the events that end them, and that no update
+// is lost.
 //
 // Runs alone: it compares durations.
 import assert from 'node:assert/strict';
@@ -28,7 +29,7 @@ after(async () => {
   await server.stop();
 });
 
-test('a transaction goes on from request to request, and nobody sees it before its COMMIT', async () => {
+test('a transaction spans requests, and is invisible to others until COMMIT', async () => {
   const socket = await Socket.open(ann);
   socket.subscribe('own', 'SELECT id, v FROM t.own');
   await socket.take(1, 'own');
@@ -55,7 +56,7 @@ test('a transaction goes on from request to request, and nobody sees it before i
   assert.equal((await post(ann, { sql: 'SELECT 1', transaction_id: id })).error!.sqlstate, '25P01');
 });
 
-test('a request that does not keep it rolls it back; ROLLBACK does too', async () => {
+test('a request without keep_transaction rolls the transaction back, as does ROLLBACK', async () => {
   const open = await Open.begin(ann);
   await open.all('INSERT INTO t.own (id) VALUES (100)');
   const ended = await post(ann, { sql: 'SELECT 1', transaction_id: open.id });
@@ -68,7 +69,7 @@ test('a request that does not keep it rolls it back; ROLLBACK does too', async (
   assert.equal(two.error!.sqlstate, '22023');
 });
 
-test('it belongs to who began it, and to one request at a time', async () => {
+test('a transaction is usable only by its owner, and by one request at a time', async () => {
   const open = await Open.begin(ann);
   const bob = await server.createUser('bob', 'service');
   const taken = await post(bob, { sql: 'ROLLBACK', keep_transaction: true, transaction_id: open.id });
@@ -83,7 +84,7 @@ test('it belongs to who began it, and to one request at a time', async () => {
   await open.all('ROLLBACK');
 });
 
-test('an error takes back its statement alone; then ROLLBACK, or ROLLBACK TO', async () => {
+test('an error rolls back only its statement, and then only ROLLBACK or ROLLBACK TO is accepted', async () => {
   const open = await Open.begin(ann);
   await open.all('INSERT INTO t.own (id, u) VALUES (10, \'a\'); SAVEPOINT one; INSERT INTO t.own (id) VALUES (11)');
   await open.fails('INSERT INTO t.own (id) VALUES (12), (10)', '23505');
@@ -98,14 +99,14 @@ test('an error takes back its statement alone; then ROLLBACK, or ROLLBACK TO', a
   await open.fails('COMMIT', '25P02');
   assert.equal(open.id, undefined);
   assert.deepEqual(await ann.rows('SELECT id FROM t.own WHERE id >= 10'), []);
-  // the same inside one request
+  // Savepoints also work within a single request.
   await ann.all("BEGIN; INSERT INTO t.own (id, u) VALUES (10, 'a'); SAVEPOINT s; DELETE FROM t.own WHERE id = 10; " +
     "INSERT INTO t.own (id, u) VALUES (11, 'a'); ROLLBACK TO s; INSERT INTO t.own (id) VALUES (12); COMMIT");
   assert.deepEqual(await ann.rows('SELECT id, u FROM t.own WHERE id >= 10 ORDER BY 1'), [['10', 'a'], ['12', null]]);
   assert.equal((await ann.fail("INSERT INTO t.own (id, u) VALUES (13, 'a')")).sqlstate, '23505');
 });
 
-test('ROLLBACK TO passes over all savepoints above in one step', async () => {
+test('ROLLBACK TO undoes all later savepoints in one step', async () => {
   const open = await Open.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (1000, 0); SAVEPOINT first');
   const begun = performance.now();
   await open.all('INSERT INTO t.pool SELECT n, 0 FROM generate_series(1001, 60000) g(n)');
@@ -117,7 +118,7 @@ test('ROLLBACK TO passes over all savepoints above in one step', async () => {
     await open.all(Array.from({ length: 100 }, () => 'SAVEPOINT again').join('; '));
   }
   const before = performance.now();
-  await open.all('ROLLBACK TO first'); // a loop does it, and whoever else it serves waits
+  await open.all('ROLLBACK TO first'); // This runs on an event loop, and blocks the loop's other connections.
   const took = performance.now() - before;
   assertTiming(took < inserted - begun, `${took} ms, and the INSERT took ${inserted - begun} ms`);
   assert.deepEqual(await open.rows('SELECT id, v FROM t.pool WHERE id >= 1000'), [['1000', '0']]);
@@ -125,7 +126,7 @@ test('ROLLBACK TO passes over all savepoints above in one step', async () => {
   await open.all('ROLLBACK');
 });
 
-test('others who change what it rests on are found at the next statement, or at COMMIT', async () => {
+test('a conflict with the read set is detected at the next statement or at COMMIT', async () => {
   await root.message('INSERT INTO t.pool VALUES (50, 0), (51, 0), (52, 0)');
   const [a, b] = [await Open.begin(ann), await Open.begin(ann)];
   const add = 'UPDATE t.pool SET v = v + 1 WHERE id = 50';
@@ -136,17 +137,17 @@ test('others who change what it rests on are found at the next statement, or at 
   assert.equal(b.id, undefined);
   const c = await Open.begin(ann);
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 50'), [['1']]);
-  await root.message('UPDATE t.pool SET v = 7 WHERE id = 51'); // another row
+  await root.message('UPDATE t.pool SET v = 7 WHERE id = 51'); // a row outside the read set
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 51'), [['7']]);
   await root.message(add);
   await c.fails('SELECT 1', '40001');
   await c.fails('SELECT 1', '25P02');
   await c.all('ROLLBACK');
-  // a look around is no part of it
+  // USE, DESCRIBE and catalog queries are allowed within a transaction.
   const around = await Open.begin(root, 'BEGIN; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; USE t');
   await around.all('USE t; INSERT INTO pool VALUES (70, 1); DESCRIBE pool; SELECT schema_name FROM ' +
     'information_schema.schemata; SELECT v FROM pool WHERE id = 70; ROLLBACK');
-  // a table that has changed
+  // A schema change to a table that the transaction uses is a conflict.
   const d = await Open.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (60, 1)');
   await root.message('ALTER TABLE t.pool ADD COLUMN w BIGINT');
   await d.fails('SELECT 1', '40001');
@@ -155,7 +156,7 @@ test('others who change what it rests on are found at the next statement, or at 
     [['50', '2'], ['51', '7'], ['52', '0']]);
 });
 
-test('rows that are archived under it are replaced all the same', async () => {
+test('a transaction can replace rows that are archived while it is open', async () => {
   await root.all(`CREATE TABLE t.old (id BIGINT PRIMARY KEY, v BIGINT) WITH (TYPE = 'SHARED');
     INSERT INTO t.old SELECT n, 0 FROM generate_series(1, 50) g(n)`);
   const open = await Open.begin(ann);
@@ -169,7 +170,7 @@ test('rows that are archived under it are replaced all the same', async () => {
   assert.deepEqual(await root.rows('SELECT count(*), sum(v), count(DISTINCT id) FROM t.old'), [['50', '3', '50']]);
 });
 
-test('random transactions of several clients: as if one had run after the other', async () => {
+test('random transactions of several clients are serializable', async () => {
   const accounts = 6;
   await root.all(`CREATE TABLE t.sums (id BIGINT PRIMARY KEY, v BIGINT) WITH (TYPE = 'SHARED');
     INSERT INTO t.sums SELECT n, 0 FROM generate_series(1, ${accounts}) g(n)`);
@@ -191,7 +192,7 @@ test('random transactions of several clients: as if one had run after the other'
         const id = random.range(1, accounts);
         const read = await open.send(`SAVEPOINT s; SELECT v FROM t.sums WHERE id = ${id}`);
         error = read.error;
-        if (!error) { // written as the program has worked it out: an update that was lost in between would show
+        if (!error) { // The client computes the new value itself, so a lost update would change the final totals.
           const value = Number(read.results.at(-1)!.rows![0]![0]);
           const back = random.chance(0.2);
           const update = `UPDATE t.sums SET v = ${value + 1} WHERE id = ${id}`;
@@ -199,7 +200,7 @@ test('random transactions of several clients: as if one had run after the other'
           added.set(id, (added.get(id) ?? 0) + (back ? 0 : 1));
         }
       }
-      if (first !== undefined && !error) { // what it has read stays so, but for its own changes
+      if (first !== undefined && !error) { // A repeated read must differ only by the transaction's own changes.
         const [last, own] = [await sum(), [...added.values()].reduce((a, b) => a + b, 0)];
         assert.ok(error || last === first + own, `${first} + ${own} is ${last}`);
       }
@@ -229,7 +230,7 @@ test('random transactions of several clients: as if one had run after the other'
   assert.deepEqual((await root.rows('SELECT id, v FROM t.sums ORDER BY id')).map((r) => r.map(Number)), [...model]);
 });
 
-test('who is erased, dropped or gets another role has none; a kill leaves nothing of them', async () => {
+test("a role change, an erasure or a crash rolls back the affected open transactions", async () => {
   await root.message("CREATE TABLE t.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve', 'service');
   const own = await Open.begin(eve, 'BEGIN; INSERT INTO t.notes VALUES (1)');
@@ -252,7 +253,7 @@ test('who is erased, dropped or gets another role has none; a kill leaves nothin
   assert.deepEqual(await root.rows('SELECT id FROM t.notes'), []);
 });
 
-test('a COMMIT with a key says whether its transaction was committed, also after a restart', async () => {
+test('a COMMIT with an idempotency key reports the outcome of its transaction, even after a restart', async () => {
   const root = server.root();
   const commit = async ({ id }: Open, key = id!, sql = 'COMMIT') => {
     const reply = await root.post('/v1/api/sql', { sql, transaction_id: id }, { 'idempotency-key': key });
@@ -275,7 +276,7 @@ test('a COMMIT with a key says whether its transaction was committed, also after
   assert.deepEqual(await root.rows('SELECT id FROM t.once'), [[1]]);
 });
 
-test('limits: how many a user has, and how long one waits', async () => {
+test('open transactions are limited in number per user and in idle time', async () => {
   const zoe = await server.createUser('zoe', 'service');
   const many = await Promise.all(Array.from({ length: 41 }, async () =>
     await post(zoe, { sql: 'BEGIN', keep_transaction: true })));

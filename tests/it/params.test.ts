@@ -1,5 +1,5 @@
-// Parameters as clients send them: JSON values of one kind for columns of another, by both executors, in INSERT,
-// UPDATE, DELETE and WHERE.
+// Tests the conversion of JSON parameter values to other column types, with both executors, in INSERT, UPDATE, DELETE
+// and WHERE.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -80,12 +80,12 @@ for (const executors of ['auto', 'duckdb']) {
       ['j', null, null],
     ];
     for (const [column, value, is] of cases) {
-      test(`${column} takes ${JSON.stringify(value)}`, async () => {
+      test(`${column} accepts ${JSON.stringify(value)}`, async () => {
         assert.deepEqual(await stored(column, value), is);
       });
     }
 
-    test('WHERE compares with what was sent as text, number or boolean', async () => {
+    test('WHERE compares columns with parameters that are sent as strings, numbers or booleans', async () => {
       await root.message('DELETE FROM pa.t WHERE TRUE');
       await root.message(
         "INSERT INTO pa.t (id, i, d, m, b, x, ts, dt, da, u, j, y) VALUES (42, 7, 1.5, 2.50, TRUE, '9', " +
@@ -160,7 +160,7 @@ for (const executors of ['auto', 'duckdb']) {
       assert.equal(await root.value('SELECT j FROM pa.t WHERE id = 72'), '"1"');
     });
 
-    test('a value that cannot be read is an error about it', async () => {
+    test('the error for an invalid or missing parameter identifies it', async () => {
       for (const [where, param] of [
         ['id = $1', 'abc'], ['i = $1', '1.5'], ['ts = $1', 'soon'], ['b = $1', 'maybe'], ['u = $1', 'x']]) {
         const reply = await root.sql(`SELECT id FROM pa.t WHERE ${where}`, [param]);

@@ -1,4 +1,5 @@
-// Partitions that are read again and again stay in memory, archived rows too, and answer as the store does.
+// Tests the partition cache: frequently read partitions stay in memory, including their archived rows, and queries on
+// them return the same results as from the store.
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,7 +9,7 @@ import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-const each = 7000; // rows of a file
+const each = 7000; // rows per segment file
 let server: Server;
 let root: Client;
 const plain = async (sql: string) => (await root.rows(sql)).map((row) => row.map(Number));
@@ -26,7 +27,8 @@ before(async () => {
     assert.ok(await flush(root, 'k.t'));
   }
   await eventually(async () => assert.match(await explain('SELECT sum(day) FROM k.t'), /Archived files read: 0 /));
-  const dir = join(server.dataDir, 'storage/user/root/k/t'); // from here on, a statement that needs a file fails
+  // The segment files are deleted, so any statement that needs one fails from here on.
+  const dir = join(server.dataDir, 'storage/user/root/k/t');
   readdirSync(dir).filter((f) => f.endsWith('.parquet')).forEach((f) => rmSync(join(dir, f)));
   await root.ok('UPDATE k.t SET day = 99 WHERE id = 8001');
   await root.ok('DELETE FROM k.t WHERE room = 2');
@@ -35,7 +37,7 @@ after(async () => {
   await server.stop();
 });
 
-test('archived rows are read by scan, key and index', async () => {
+test('archived rows are read from the cache by scan, key and index', async () => {
   assert.deepEqual(await plain('SELECT count(day), max(day) FROM k.t'), [[3 * each - 21, 99]]);
   assert.deepEqual(await plain('SELECT day FROM k.t WHERE id = 3001'), [[3]]);
   assert.deepEqual(await plain('SELECT count(*), sum(day) FROM k.t WHERE room IN (1, 2)'), [[21, 210 - 8 + 99]]);
@@ -43,7 +45,7 @@ test('archived rows are read by scan, key and index', async () => {
     await plain('SELECT sum(b.day) FROM k.t a JOIN k.t b ON b.id = a.id + 1 WHERE a.room IN (0, 1)'), [[301]]);
 });
 
-test('files whose statistics rule them out are still left out', async () => {
+test('cached segments are still skipped based on their statistics', async () => {
   const oneDay = 'SELECT count(room), min(id), max(id) FROM k.t WHERE day = 8';
   assert.deepEqual(await plain(oneDay), [[998, 8000, 8999]]);
   assert.ok(await rowsRead(oneDay) <= each + 1);
@@ -53,7 +55,7 @@ test('files whose statistics rule them out are still left out', async () => {
   assert.deepEqual(await plain('SELECT id FROM k.t WHERE day < 1 ORDER BY day DESC, id DESC LIMIT 1'), [[999]]);
 });
 
-test('a transaction reads from memory what it has not written, and sees what it has', async () => {
+test('a transaction reads unchanged rows from the cache, and sees its own writes', async () => {
   const results = await root.all('BEGIN; INSERT INTO k.other VALUES (1); SELECT count(day) FROM k.t;' +
     'UPDATE k.t SET day = 50 WHERE id = 5; SELECT max(day) FROM k.t WHERE room = 5; ROLLBACK');
   const values = results.flatMap((r) => r.rows ?? []).map(([value]) => Number(value));

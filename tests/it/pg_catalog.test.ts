@@ -1,4 +1,5 @@
-// pg_catalog and information_schema: their shape and grammar beside PostgreSQL, and who sees what in them.
+// Tests pg_catalog and information_schema: compares their columns and the syntax of catalog queries with PostgreSQL,
+// and checks which rows each user can see.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Postgres } from './lib/pg.js';
@@ -86,7 +87,7 @@ const statements = [
     RESET search_path`,
 ];
 
-describe('beside PostgreSQL', { skip: Postgres.missing() }, () => {
+describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   let postgres: Postgres, theirs: Wire;
   before(async () => {
     postgres = await Postgres.start();
@@ -95,32 +96,33 @@ describe('beside PostgreSQL', { skip: Postgres.missing() }, () => {
   });
   after(() => postgres.stop());
 
-  test('every relation has the columns that it has there, and can be read', async () => {
+  test('every relation is readable and has the same columns as in PostgreSQL', async () => {
     const names = await column(admin, `SELECT oid::regclass FROM pg_class
       WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`);
     assert.ok(names.length > 100);
-    // anyarray, pg_lsn, interval and types of statistics are text here, in columns that are NULL or hardly read.
+    // KalamDB uses text in place of anyarray, pg_lsn, interval and the statistics types. Those columns are NULL or
+    // rarely read.
     const heading = async (wire: Wire, name: string) =>
       (await wire.ask(`SELECT * FROM ${name}`))[0].replace(/:(2277|3220|1186)\b/g, ':25');
     for (const name of names) assert.equal(await heading(admin, name!), await heading(theirs, name!), name!);
   });
 
-  test('casts, arrays, functions and information_schema', async () => {
+  test('casts, arrays, functions and information_schema give the same results', async () => {
     for (const sql of statements) assert.deepEqual(await admin.ask(sql), await theirs.ask(sql), sql);
   });
 
-  test('a name as a parameter', async () => {
+  test('a relation name can be passed as a regclass parameter', async () => {
     const turn = [run('SELECT relname FROM pg_class WHERE oid = $1::regclass', 'side."Uses"'), sync];
     assert.deepEqual(await admin.ask(...turn), await theirs.ask(...turn));
   });
 });
 
-test('functions that repeat an argument are not nested without end', async () => {
+test('the nesting of functions that repeat an argument is limited', async () => {
   const nested = 'array_upper(ARRAY['.repeat(14) + '1' + '], 1)'.repeat(14);
   await assert.rejects(alice.rows(`SELECT ${nested}`), /nested too deeply/);
 });
 
-describe('who sees what', () => {
+describe('catalog visibility', () => {
   before(async () => {
     for (const sql of [
       'CREATE SCHEMA app', "CREATE TABLE app.closed (id int PRIMARY KEY, secret_column text) WITH (TYPE = 'SHARED')",
@@ -134,7 +136,7 @@ describe('who sees what', () => {
     await bob.rows('INSERT INTO app.notes VALUES (1), (2), (3)');
   });
 
-  test('no relation tells a user of closed tables, hidden texts or other people', async () => {
+  test('no relation reveals inaccessible tables, hidden definitions or other users', async () => {
     const other = await connect('admin');
     await other.rows('CREATE TEMPORARY TABLE secret_scratch (id int PRIMARY KEY)');
     await bob.rows("SELECT 'secret_query'");
@@ -153,7 +155,7 @@ describe('who sees what', () => {
     other.close();
   });
 
-  test('nor does a function', async () => {
+  test('no function reveals inaccessible tables, hidden definitions or other users', async () => {
     const [closed, role] = (await admin.rows("SELECT 'app.closed'::regclass::oid, 'bob'::regrole::oid"))[0];
     assert.deepEqual(await alice.rows(`SELECT ${closed}::regclass, pg_relation_size(${closed}),
       to_regclass('app.closed'),
@@ -161,7 +163,7 @@ describe('who sees what', () => {
     await assert.rejects(alice.rows("SELECT has_table_privilege('bob', 'app.notes', 'select')"), /does not exist/);
   });
 
-  test('numbers of rows are those of the own partition, and unknown under policies', async () => {
+  test("reltuples counts the user's own partition, and is unknown under policies", async () => {
     const counts =
       "SELECT reltuples FROM pg_class WHERE oid IN ('app.notes'::regclass, 'app.posts'::regclass) ORDER BY relname";
     assert.deepEqual(await column(bob, counts), ['3', '-1']);
@@ -169,7 +171,7 @@ describe('who sees what', () => {
     assert.deepEqual(await column(admin, counts), ['0', '2']);
   });
 
-  test('privileges follow role and policies', async () => {
+  test('privilege functions reflect the role and the policies', async () => {
     const may = (of: string) => `SELECT has_table_privilege(${of}'app.notes', 'insert'),
       has_table_privilege(${of}'app.posts', 'select'), has_table_privilege(${of}'app.posts', 'insert'),
       has_schema_privilege(${of}'app', 'create')`;
@@ -180,7 +182,7 @@ describe('who sees what', () => {
       [['{authenticated}', 'SELECT', null]]);
   });
 
-  test('a statement is cancelled by its user, and by no other', async () => {
+  test("pg_cancel_backend cancels only the caller's own statements", async () => {
     const [busy, pid] = await connect('bob').then(async (w) => [w, await w.value('SELECT pg_backend_pid()')] as const);
     busy.send(query('SELECT count(*) FROM generate_series(1, 1e12::int8) i WHERE i % 7 = 9'));
     while (await bob.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`) !== 'active');
@@ -190,7 +192,7 @@ describe('who sees what', () => {
     busy.close();
   });
 
-  test('a transaction sees its own definitions', async () => {
+  test('a transaction sees its own uncommitted tables', async () => {
     const listed = "SELECT count(*) FROM pg_tables WHERE tablename = 'draft'";
     await admin.rows("BEGIN; CREATE TABLE app.draft (id int PRIMARY KEY) WITH (TYPE = 'USER')");
     assert.deepEqual([await admin.value(listed), await alice.value(listed)], ['1', '0']);
@@ -199,7 +201,7 @@ describe('who sees what', () => {
     assert.equal(await alice.value(`SELECT ${oid}::regclass`), 'app.draft');
   });
 
-  test('over HTTP it is read too, and never written', async () => {
+  test('the catalog is readable over HTTP, and is never writable', async () => {
     const client = await server.login('alice');
     assert.deepEqual(
       await client.rows("SELECT indrelid::regclass FROM pg_index WHERE indrelid = 'app.notes'::regclass"),
@@ -208,7 +210,7 @@ describe('who sees what', () => {
     await assert.rejects(admin.rows("CREATE TABLE app.no (id int PRIMARY KEY CHECK (id <> 'pg_class'::regclass))"));
   });
 
-  test('OIDs outlive a rename and a restart', async () => {
+  test('OIDs are stable across a rename and a restart', async () => {
     const oids = `SELECT oid, relnamespace, reltype FROM pg_class WHERE relnamespace = 'app'::regnamespace
       UNION ALL SELECT oid, conrelid, conindid FROM pg_constraint UNION ALL SELECT oid, 0, 0 FROM pg_roles ORDER BY 1`;
     const earlier = await admin.rows(oids);

@@ -1,11 +1,12 @@
-// The catalog queries of psql and of programs with a window, on the same schema here and in PostgreSQL 15. Names and
-// types of columns have to be equal, and the rows too, but for OIDs, owners and what only one of the two has.
+// Runs the catalog queries of psql and of graphical tools on the same schema in KalamDB and in PostgreSQL 15. Column
+// names, column types and rows must be equal, except for OIDs, owners and objects that only one server has.
 //
-// The queries stand in pg_catalog/*.sql. {name} is the OID of that object. Lines above a query say what differs:
+// The queries are in pg_catalog/*.sql. {name} is replaced by the OID of that object. Comment lines above a query
+// declare the expected differences:
 //
 //     -- ignore: a b                    these columns are not compared
-//     -- rows: some of PostgreSQL's     a list of built-in things, of which there are fewer here
-//     -- rows: not compared             it describes the server itself
+//     -- rows: some of PostgreSQL's     a list of built-in objects, of which KalamDB has a subset
+//     -- rows: not compared             the rows describe the server itself
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -17,16 +18,16 @@ import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from './lib/wire.js
 
 const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, import.meta.url), 'utf8');
 
-// Rows about these are left out: schemas that one server lacks, PostgreSQL's hidden columns, those of a sequence,
-// pgvector's type, and pseudo types that no column has.
+// Rows that mention these names are not compared: schemas that only one server has, PostgreSQL's system columns, the
+// columns of a sequence, pgvector's type, and pseudo-types that no column uses.
 const foreign = new RegExp('^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
   '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.');
-// Drivers read name and varchar as they do text, and json as jsonb.
+// Normalizes a column type: drivers treat name and varchar as text, and json as jsonb.
 const alike = (column: string) => column.replace(/:(19|1043)$/, ':25').replace(/:114$/, ':3802');
 
 class Side {
-  private readonly oids = new Map<string, string>(); // by name
-  private readonly names = new Map<string, string>(); // by OID
+  private readonly oids = new Map<string, string>(); // maps an object name to its OID
+  private readonly names = new Map<string, string>(); // maps an OID to its {name} placeholder
   private constructor(private readonly wire: Wire, private readonly psqlTarget: string) {}
 
   static async open(wire: Wire, psqlTarget: string): Promise<Side> {
@@ -48,7 +49,7 @@ class Side {
   }
 
   private plain(text: string): string {
-    // PostgreSQL's schema public belongs to the role pg_database_owner, 6171.
+    // In PostgreSQL, the public schema is owned by the role pg_database_owner (OID 6171).
     const named = text.replace(/\d{5,}/g, (n) => this.names.get(n) ?? n).replace(/\s+/g, ' ');
     return named === 'pg_database_owner' ? 'postgres' : named === '6171' ? '10' : named;
   }
@@ -87,7 +88,7 @@ const commands = [
   '\\df', '\\da', '\\dm', '\\dD', '\\dE', '\\des', '\\dew', '\\dy', '\\dRp', '\\dRs', '\\dX', '\\dP', '\\dd', '\\ddp',
   '\\do', '\\dO', '\\dc', '\\drds', '\\dl', '\\sv large_orders',
 ];
-// Of these the headings are compared, and one line is looked for.
+// These commands describe the server itself, so the test compares only the headings and checks for one expected line.
 const ofTheServer: [string, RegExp][] = [
   ['\\l', /^postgres\|postgres\|UTF8\|C\|/m], ['\\l+', /\|\d+ bytes\|pg_default\|/],
   ['\\du', /^admin\|Superuser.*\{dba\}/m],
@@ -96,7 +97,7 @@ const ofTheServer: [string, RegExp][] = [
   ['\\d pg_enum', /^enumsortorder\|real\|\|not null/m],
 ];
 
-describe('beside PostgreSQL', { skip: Postgres.missing() }, () => {
+describe('catalog queries of tools give the same results as in PostgreSQL', { skip: Postgres.missing() }, () => {
   let server: Server, postgres: Postgres, ours: Side, theirs: Side;
   before(async () => {
     [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);

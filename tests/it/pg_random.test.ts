@@ -1,8 +1,9 @@
-// Random statements over PostgreSQL's protocol, here and on PostgreSQL 15. Some of their literals go as parameters, in
-// text or binary, and results come in both. Types, names, values, tags, states of the transaction, SQLSTATEs and
-// positions have to agree, but for what docs/differences.md lists.
+// Runs random statements over the PostgreSQL protocol against KalamDB and PostgreSQL 15. Some literals are sent as
+// parameters, in text or binary format, and results are requested in both formats. Types, names, values, command tags,
+// transaction states, SQLSTATEs and error positions must match, except for the differences listed in
+// docs/differences.md.
 //
-// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is. Skipped, with the reason, without PostgreSQL.
+// KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. The tests are skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres, type PgReply } from './lib/pg.js';
@@ -26,7 +27,8 @@ const typed = /(?<![\w.)'-])('[^']*'|\d+)::(SMALLINT|INT|REAL|DOUBLE PRECISION|U
 const temporal = /\b(DATE|TIMESTAMP|TIME|INTERVAL) ('[^']*')/;
 const literal = new RegExp(`${typed.source}|${temporal.source}`, 'g');
 
-// A literal that stands twice is one parameter, so that expressions still match those of GROUP BY.
+// Replaces a random subset of the literals with parameters. A literal that occurs twice becomes a single parameter, so
+// that expressions still match those in GROUP BY.
 async function withParameters(pair: Pair, r: Random, sql: string): Promise<Ask> {
   const a = { sql, values: [] as (string | Buffer)[], oids: [] as number[] };
   const places = new Map<string, string>();
@@ -45,7 +47,7 @@ async function withParameters(pair: Pair, r: Random, sql: string): Promise<Ask> 
   return { ...a, sql: sql.replace(literal, (whole) => places.get(whole)!) };
 }
 
-// One name becomes one that nothing has.
+// Changes one table or column name in the statement to a name that does not exist.
 function misspelled(r: Random, sql: string): string {
   const names = [...sql.matchAll(/\b(c\d+|t\d)\b/g)];
   const index = names.length > 0 ? r.pick(names).index : 0;
@@ -64,7 +66,8 @@ class Run {
   private next = 1000;
   constructor(private readonly pair: Pair, private readonly r: Random) {}
 
-  // How many statements it had: fewer when the two no longer hold the same rows.
+  // Runs up to `statements` statements on new tables, and returns how many ran. Stops early if the two servers may no
+  // longer have the same rows.
   async round(statements: number): Promise<number> {
     const g = new Generator(this.r, this.r.chance(0.3) ? 0.15 : 0);
     this.tables = Array.from({ length: this.r.range(1, 3) }, (_, i) => g.table(`t${i}`));
@@ -125,7 +128,8 @@ class Run {
     return mine === theirs ? undefined : `described as ${mine}; PostgreSQL ${theirs}`;
   }
 
-  // What has worked, again: with binary results, or with a mistake in it.
+  // Reruns a successful statement, either with a misspelled name or with binary results. Returns a description of the
+  // difference between the servers, if there is one.
   private async variants(s: Statement, a: Ask, here: Answer, there: Answer): Promise<string | undefined> {
     if (this.r.chance(0.2)) {
       const sql = misspelled(this.r, a.sql);
@@ -149,7 +153,7 @@ class Run {
   }
 }
 
-test('random statements, with parameters and results in text and binary', options, async () => {
+test('random statements match PostgreSQL, with parameters and results in text and binary', options, async () => {
   const run = new Run(await beside.connect('statements'), seeded('pg_random', 2026));
   for (let left = total; left > 0; ) {
     left -= await run.round(Math.min(left, perRound));
@@ -159,7 +163,7 @@ test('random statements, with parameters and results in text and binary', option
   assert.ok(shortest.length === 0, `${run.differences.length} answers differ, among them:\n${shortest.join('\n')}`);
 });
 
-test('random transactions have the same states, tags and errors', options, async () => {
+test('random transactions have the same states, tags and errors as in PostgreSQL', options, async () => {
   const pair = await beside.connect('transactions');
   const r = seeded('pg_transactions', 2026);
   const id = () => r.range(1, 6);

@@ -1,6 +1,7 @@
-// What a driver learns over PostgreSQL's protocol, beside PostgreSQL 15: every type as parameter and result in text and
-// binary, the types of parameters and columns, names, command tags, and errors with their codes and positions.
-// pg_random.test.ts does the same with random statements. Skipped, with the reason, where there is no PostgreSQL.
+// Compares what a driver receives over the PostgreSQL protocol from KalamDB and from PostgreSQL 15: every type as a
+// parameter and as a result in text and binary format, parameter and column types, column names, command tags, and
+// errors with their codes and positions. pg_random.test.ts makes the same comparison with random statements. The tests
+// are skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres } from './lib/pg.js';
@@ -21,13 +22,13 @@ function shown(a: Answer, binary = false): string {
   ]);
 }
 
-// All differences at once.
+// Runs every request on both servers, and then fails with a list of all differences.
 async function alike(pair: Pair, asks: (Ask | string)[]): Promise<void> {
-  const found = new Map<string, string>(); // the first of each statement
+  const found = new Map<string, string>(); // the first difference for each statement
   for (const a of asks.map((a): Ask => (typeof a === 'string' ? { sql: a } : a))) {
     const [here, there] = await pair.ask(a);
     if (here.error !== undefined && there.error?.P === undefined) {
-      delete here.error.P; // docs/differences.md: "An error may have a position"
+      delete here.error.P; // See docs/differences.md: KalamDB may report a position where PostgreSQL has none.
     }
     if (shown(here, a.binary) !== shown(there, a.binary) && !found.has(a.sql)) {
       const values = a.values?.map((v) => (Buffer.isBuffer(v) ? `x${v.toString('hex')}` : v)) ?? '';
@@ -39,7 +40,7 @@ async function alike(pair: Pair, asks: (Ask | string)[]): Promise<void> {
 }
 const given = (sql: string, ...values: Value[]): Ask => ({ sql, values });
 
-// ---- every type, direction and format ----
+// ---- every type as parameter and result, in both formats ----
 
 const texts = ['', 'a b', 'NULL', 'say "\\hi", {x}', '\u00e4\u4e2d\ud83d\ude00'];
 const samples: Record<string, string[]> = {
@@ -71,14 +72,15 @@ const samples: Record<string, string[]> = {
 const noColumns = ['oid', 'name', '"char"', 'interval', 'bpchar'];
 const inDuckDb = ' FROM (VALUES (1)) AS one';
 
-// The same value in both formats, with its type left to the statement and named.
+// Returns four requests that pass the value in text and in binary format, each once with an inferred parameter type and
+// text results, and once with a declared type and binary results.
 async function asParameter(pair: Pair, sql: string, type: string, text: string | null): Promise<Ask[]> {
   const theirs = await ask(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
   return [text, theirs.rows[0][0]].flatMap(
     (value) => [false, true].map((binary) => ({ sql, values: [value], binary, oids: binary ? theirs.params : [] })));
 }
 
-test('every type, as parameter and result, in text and binary', { skip }, async () => {
+test('every type matches PostgreSQL as parameter and result, in text and binary', { skip }, async () => {
   const pair = await beside.connect('every_type');
   const asks: Ask[] = [];
   for (const [i, [type, values]] of Object.entries(samples).entries()) {
@@ -96,7 +98,7 @@ test('every type, as parameter and result, in text and binary', { skip }, async 
   await alike(pair, asks);
 });
 
-test('an array of every type, as parameter and result, in text and binary', { skip }, async () => {
+test('arrays of every type match PostgreSQL as parameter and result, in text and binary', { skip }, async () => {
   const pair = await beside.connect('every_array');
   const asks: Ask[] = [];
   for (const [type, values] of Object.entries(samples)) {
@@ -106,7 +108,7 @@ test('an array of every type, as parameter and result, in text and binary', { sk
     }
     asks.push(...(await asParameter(pair, `SELECT v FROM unnest($1::${type}[]) AS v`, `${type}[]`, array)));
     asks.push(given(`SELECT ARRAY[$1::${type}], array_agg($1::${type})`, values[0]));
-    if (type !== 'json') { // which has no =
+    if (type !== 'json') { // The json type has no = operator.
       const sql = `SELECT '${values[0]}'::${type} = ANY($1)`;
       asks.push(...(await asParameter(pair, sql, `${type}[]`, array)).filter((a) => a.binary));
     }
@@ -114,7 +116,7 @@ test('an array of every type, as parameter and result, in text and binary', { sk
   await alike(pair, [...asks, ...[false, true].map((binary) => ({ sql: 'SELECT ARRAY[[1, 2], [3, NULL]]', binary }))]);
 });
 
-test('a number of any type is taken where another is wanted', { skip }, async () => {
+test('a parameter of any numeric type is accepted for any other numeric type', { skip }, async () => {
   const pair = await beside.connect('numbers');
   await pair.ok('CREATE TABLE t (a int2, b int4, c int8, d float4, e float8, f numeric(10,2))');
   const asks: Ask[] = [];
@@ -127,7 +129,7 @@ test('a number of any type is taken where another is wanted', { skip }, async ()
   await alike(pair, asks);
 });
 
-test('embeddings have the forms of pgvector', { skip }, async () => {
+test('embeddings use the text and binary formats of pgvector', { skip }, async () => {
   const { here } = await beside.connect('embeddings');
   await here.rows('CREATE TABLE t (id int PRIMARY KEY, e vector(2))');
   const bytes = Buffer.from('000200003f800000c0200000', 'hex');
@@ -150,7 +152,7 @@ async function withTables(schema: string): Promise<Pair> {
   return pair;
 }
 
-test('parameters have the types that they meet', { skip }, async () => {
+test('parameter types are inferred from their context as in PostgreSQL', { skip }, async () => {
   const asks = [
     given('SELECT $1', 'x'),
     given('SELECT $1::int + $2, $1 * 2', '1', '2'),
@@ -243,7 +245,7 @@ test('columns have the names and types of PostgreSQL, in both executors', { skip
   assert.deepEqual(here.columns, there.columns);
 });
 
-test('command tags', { skip }, async () => {
+test('command tags match PostgreSQL', { skip }, async () => {
   await alike(await withTables('tags'), [
     'UPDATE a SET n = n', "UPDATE a SET name = 'one' WHERE id = 1", 'UPDATE a SET n = 1 WHERE false',
     "INSERT INTO a (id, name) VALUES (1, 'one') ON CONFLICT DO NOTHING",
@@ -262,10 +264,10 @@ test('command tags', { skip }, async () => {
   ]);
 });
 
-test('describing runs nothing, and knows the columns of our own statements', { skip }, async () => {
+test('Describe executes nothing, and reports the columns of KalamDB-specific statements', { skip }, async () => {
   const { here } = await withTables('own');
   const endless = await ask(here, given('SELECT count(*) / 0 FROM generate_series(1, 100000000000) WHERE $1'));
-  assert.deepEqual([endless.columns?.length, endless.error?.C], [1, '08P01']); // Bind has no value for $1
+  assert.deepEqual([endless.columns?.length, endless.error?.C], [1, '08P01']); // The Bind message has no value for $1.
   await here.rows('CREATE TOPIC own.news');
   for (const a of [
     given('DESCRIBE a'), given('SHOW TABLES'), given('SHOW STATS FOR TABLE a'), given('STORAGE CHECK local'),
@@ -314,7 +316,7 @@ test('errors have the codes, positions and names of PostgreSQL', { skip }, async
     'CREATE VIEW a AS SELECT 1', 'SAVEPOINT s',
   ];
   const pair = await withTables('errors');
-  // docs/differences.md: "An error may have a position".
+  // Only the SQLSTATE is compared for these, because the error position differs (see docs/differences.md).
   for (const sql of ['SELECT coalesce(id, name) FROM a', 'SELECT name FROM a GROUP BY n',
     'SELECT 1 FROM a WHERE row_number() OVER () = 1']) {
     const [here, there] = await pair.ask({ sql });

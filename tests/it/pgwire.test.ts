@@ -1,5 +1,5 @@
-// PostgreSQL's protocol, message by message: the same conversations with PostgreSQL and with KalamDB have to give the
-// same answers.
+// Tests the PostgreSQL protocol message by message: each conversation must produce the same responses from KalamDB and
+// from PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { type Turn, besidePostgres } from './lib/converse.js';
@@ -102,7 +102,7 @@ after(() => server.stop());
 
 besidePostgres(() => server, conversations);
 
-test('the position of an error counts characters of the whole text', async () => {
+test('the position of an error is counted in characters from the start of the query string', async () => {
   const wire = await Wire.connect(server, { user: 'admin' });
   for (const sql of ["SELECT 'größe'; SELECT nope", "/* é */ SET application_name nope"]) {
     wire.send(query(sql));

@@ -1,4 +1,4 @@
-// Clients of PostgreSQL's protocol that mean harm. After each, somebody else is still served.
+// Tests malicious clients of the PostgreSQL protocol. After each test, another user's connection must still work.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, afterEach, before, test } from 'node:test';
@@ -28,7 +28,7 @@ before(async () => {
 afterEach(async () => assert.equal(await neighbour.value('SELECT 1'), '1'));
 after(() => server.stop());
 
-test('a broken length or type ends the connection before its body is read', async () => {
+test('an invalid message length or type closes the connection before the body is read', async () => {
   for (const length of [0, 7, 10_001, 0xffffff]) {
     const wire = await Wire.open(server);
     wire.send(int32(length));
@@ -44,7 +44,7 @@ test('a broken length or type ends the connection before its body is read', asyn
   }
 });
 
-test('messages with bytes changed at random', async () => {
+test('a session survives randomly corrupted messages', async () => {
   const random = seeded('pgwire messages');
   const good = [query("BEGIN; SET a.b = 'c'; SAVEPOINT s; SELECT 1"), parse('SELECT $1::int + 1, $2::text', 's', [23]),
     bind([int32(1), 'two'], 's', 'p', [1]), describe('P', 'p'), execute('p', 1), query('PREPARE q (int) AS SELECT $1'),
@@ -61,7 +61,7 @@ test('messages with bytes changed at random', async () => {
   wire.close();
 });
 
-test('results, portals, statements and settings have limits that say so', async () => {
+test('results, portals, prepared statements and settings are limited, with a specific error', async () => {
   const wire = await mallory();
   const rows = (n: number) => `SELECT repeat('x', 100000) FROM generate_series(1, ${n})`;
   await assert.rejects(wire.rows(rows(50)), /54000 .*limits.max_result_bytes/);
@@ -79,7 +79,7 @@ test('results, portals, statements and settings have limits that say so', async 
   wire.close();
 });
 
-test('statements that a session runs by itself leave the loop to others', async () => {
+test('a long batch of session commands does not block the event loop', async () => {
   const others = await Promise.all(Array.from({ length: 8 }, () => Wire.connect(server, { user: 'alice' })));
   const wire = await mallory();
   const watcher = await mallory();
@@ -95,7 +95,7 @@ test('statements that a session runs by itself leave the loop to others', async 
   [wire, watcher, ...others].forEach((one) => one.close());
 });
 
-test('a client that sends and never reads is not read from, and is cut off', async () => {
+test('a client that sends without reading is throttled and then disconnected', async () => {
   await eventually(async () => assert.equal(await connections(), 1));
   const wire = await mallory();
   const batch = Buffer.concat(Array(1000).fill(Buffer.concat([run("SELECT repeat('x', 100000)"), sync])));
@@ -107,7 +107,7 @@ test('a client that sends and never reads is not read from, and is cut off', asy
   await eventually(async () => assert.equal(await connections(), 1));
 });
 
-test('guessed cancel keys are limited as logins are', { skip: !remoteAddress && 'no address but loopback' },
+test('wrong cancel keys are rate-limited like logins', { skip: !remoteAddress && 'no address but loopback' },
   async () => {
   const wire = await mallory();
   const guess = async (key: number) => {
@@ -121,7 +121,7 @@ test('guessed cancel keys are limited as logins are', { skip: !remoteAddress && 
   wire.close();
 });
 
-longTest('10,000 starts that never end take little, and not for long', async () => {
+longTest('10,000 incomplete startups use little memory and time out', async () => {
   const mostFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const beginnings = [Buffer.from([0]), int32(9000), sslRequest, startup({ user: 'alice' }),
@@ -141,7 +141,7 @@ longTest('10,000 starts that never end take little, and not for long', async () 
   all.forEach((wire) => wire.close());
 });
 
-test("a user's rate of queries slows a session down, says so once, and fails nothing", async () => {
+test('the query rate limit slows a session down with one notice and no errors', async () => {
   server.configure({ 'rate_limit.max_queries_per_sec': 50 });
   await server.restart();
   neighbour = await Wire.connect(server, { user: 'alice' });

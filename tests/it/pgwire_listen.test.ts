@@ -1,4 +1,4 @@
-// Live queries and topics on PostgreSQL's door: SUBSCRIBE, LISTEN and NOTIFY.
+// Tests live queries and topics over the PostgreSQL protocol: SUBSCRIBE, LISTEN and NOTIFY.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { scrape } from './lib/metrics.js';
@@ -27,7 +27,7 @@ async function nextEvent(wire: Wire) {
   const [change, seq, row, old] = rowOf(m).map((v) => v && v.toString());
   return { change, seq, row: row && JSON.parse(row), old: old && JSON.parse(old) };
 }
-/** As "insert 4". */
+/** Reads `n` events, and returns each as its change type and row id, for example "insert 4". */
 async function events(wire: Wire, n: number): Promise<string[]> {
   const all = [];
   for (let e; all.length < n && (e = await nextEvent(wire)); ) all.push(`${e.change} ${e.row?.id ?? ''}`.trim());
@@ -41,7 +41,7 @@ async function cancel(wire: Wire): Promise<void> {
   assert.deepEqual((await wire.until()).map(brief).slice(-2), ['E 57014', 'Z I']);
 }
 
-test('SUBSCRIBE gives the rows of its user, then their changes, and resumes', async () => {
+test("SUBSCRIBE returns the user's rows and then their changes, and can resume", async () => {
   await makeTable('app.todos');
   await alice.rows("INSERT INTO app.todos VALUES (1, 'a'), (2, 'hidden')");
   const wire = await connect('alice');
@@ -65,7 +65,7 @@ test('SUBSCRIBE gives the rows of its user, then their changes, and resumes', as
   assert.deepEqual(await wire.ask(sql), ['E 42P01', 'Z I']);
 });
 
-test('SUBSCRIBE takes parameters, limits of rows, the search path and the role', async () => {
+test('SUBSCRIBE respects parameters, the row limit of Execute, the search path and the role', async () => {
   await makeTable('app.marks');
   await alice.rows("INSERT INTO app.marks VALUES (1, 'a'), (2, 'b')");
   const wire = await connect('admin');
@@ -82,7 +82,7 @@ test('SUBSCRIBE takes parameters, limits of rows, the search path and the role',
   assert.equal(await subscriptions(), 0);
 });
 
-test('COPY streams a subscription, also of an aggregate', async () => {
+test('COPY streams a subscription to an aggregate query', async () => {
   await makeTable('counted');
   const wire = await connect('alice');
   wire.send(query('COPY (SUBSCRIBE TO SELECT count(*) AS n FROM counted) TO STDOUT'));
@@ -95,7 +95,7 @@ test('COPY streams a subscription, also of an aggregate', async () => {
   await eventually(async () => assert.equal(await subscriptions(), 0));
 });
 
-test('a reader that stands still is queued little, and misses nothing', async () => {
+test('a stalled reader has a bounded queue, and misses no rows', async () => {
   await makeTable('big');
   const wire = await connect('alice');
   await wire.rows('BEGIN');
@@ -111,7 +111,7 @@ test('a reader that stands still is queued little, and misses nothing', async ()
   wire.close();
 });
 
-test('LISTEN on a table or a query tells changes, between transactions and within policies', async () => {
+test('LISTEN on a table or query delivers changes between transactions, subject to policies', async () => {
   await admin.rows('CREATE SHARED TABLE app.posts (id INT PRIMARY KEY, owner TEXT)');
   await admin.rows('ALTER TABLE app.posts ENABLE ROW LEVEL SECURITY');
   await admin.rows('CREATE POLICY own ON app.posts FOR SELECT USING (owner = CURRENT_USER)');
@@ -132,7 +132,7 @@ test('LISTEN on a table or a query tells changes, between transactions and withi
   assert.match(fieldsOf((await wire.until('E')).at(-1)!).M, /^terminating connection: channel "SELECT id/);
 });
 
-test('NOTIFY publishes to a topic, with its transaction, for those who may use topics', async () => {
+test('NOTIFY publishes to a topic when its transaction commits, and requires access to topics', async () => {
   await admin.rows('CREATE TOPIC app.events PARTITIONS 3');
   await admin.rows("NOTIFY app.events, 'before'");
   const wire = await connect('admin');
@@ -153,7 +153,7 @@ test('NOTIFY publishes to a topic, with its transaction, for those who may use t
   assert.deepEqual(await admin.ask('NOTIFY free_name'), ['E 42P01', 'Z I']);
 });
 
-test('a new LISTEN never brings the rows of the role before', async () => {
+test('a new LISTEN never delivers rows of the previous role', async () => {
   await makeTable('mail');
   await makeTable('unused');
   const [wire, witness] = await Promise.all(['admin', 'alice'].map(connect));

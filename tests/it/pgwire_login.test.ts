@@ -1,4 +1,4 @@
-// Who comes in by PostgreSQL's protocol, how, and for how long.
+// Tests authentication over the PostgreSQL protocol: who can log in, by which method, and when a session ends.
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
@@ -31,7 +31,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-/** Who it is then, and what it was asked. */
+/** Logs in, and returns the session's user and the authentication method that the server requested. */
 async function visit(login: Login, to = server): Promise<string> {
   const wire = await Wire.connect(to, login);
   const user = await wire.value('SELECT current_user');
@@ -40,7 +40,7 @@ async function visit(login: Login, to = server): Promise<string> {
 }
 const ending = async (wire: Wire) => (await wire.until('none')).map(brief);
 
-test('the greeting has the 13 parameters, and takes those of the start', async () => {
+test('the server reports 13 parameters at startup, and applies those that the client sent', async () => {
   const wire = await Wire.connect(server,
     { user: 'alice', parameters: { application_name: 'app', client_encoding: "'utf-8'",
     TimeZone: 'Asia/Tokyo', options: '-c app.tenant=a\\ b --lock-timeout=2000', nonsense: '1' } });
@@ -55,7 +55,7 @@ test('the greeting has the 13 parameters, and takes those of the start', async (
   wire.close();
 });
 
-test('a newer client is told the version; an older one and replication are refused', async () => {
+test('a newer protocol version is negotiated down; an older one and replication are rejected', async () => {
   const wire = await Wire.open(server);
   wire.send(message('', int32(80877104)));
   assert.equal(String(await wire.bytes(1)), 'N');
@@ -71,7 +71,7 @@ test('a newer client is told the version; an older one and replication are refus
   }
 });
 
-test('a name without an account is asked and refused as one with a wrong password', async () => {
+test('an unknown user is indistinguishable from a wrong password', async () => {
   await server.root().ok("CREATE USER 'passwordless'");
   const salts = [];
   for (const user of ['nobody', 'nobody', 'passwordless', 'alice']) {
@@ -86,14 +86,14 @@ test('a name without an account is asked and refused as one with a wrong passwor
   assert.equal(new Set(salts).size, 3);
 });
 
-test('after five wrong passwords the right one has to wait too, also over HTTP', async () => {
+test('after five wrong passwords, even the correct one is throttled, also over HTTP', async () => {
   await server.createUser('guessed');
   for (let i = 0; i < 5; i++) await assert.rejects(visit({ user: 'guessed', password: `guess ${i}` }), /28P01/);
   await assert.rejects(visit({ user: 'guessed' }), /Too many wrong passwords/);
   await assert.rejects(server.login('guessed'), /429/);
 });
 
-test('a token is the password of the name "token"', async () => {
+test('a token is accepted as the password of the user name "token"', async () => {
   const { token } = await server.login('alice');
   assert.equal(await visit({ user: 'token', password: token }), 'alice by password');
   assert.equal(await visit({ user: 'token', password: server.rootToken() }), 'root by password');
@@ -102,7 +102,7 @@ test('a token is the password of the name "token"', async () => {
   await assert.rejects(visit({ user: 'token', password: `${token}x` }), /28P01/);
 });
 
-test('another machine sends no secret in clear, and never the root token', remote, async () => {
+test('a remote client needs TLS to send a token, and can never use the root token', remote, async () => {
   const { token } = await server.login('alice');
   const from = remoteAddress;
   assert.equal(await visit({ user: 'alice', from }), 'alice by SCRAM');
@@ -111,7 +111,7 @@ test('another machine sends no secret in clear, and never the root token', remot
   await assert.rejects(visit({ user: 'token', password: server.rootToken(), from, tls: true }), /28P01/);
 });
 
-test('SCRAM binds to the certificate, and nothing sent before TLS counts inside it', async () => {
+test('SCRAM binds to the certificate, and data sent before the TLS handshake is rejected', async () => {
   const wire = await Wire.connect(server, { user: 'alice', tls: true });
   assert.match(wire.greeting[0].body.toString(), /SCRAM-SHA-256-PLUS/);
   assert.equal((await wire.value("SELECT repeat('x', 1000000)"))!.length, 1_000_000);
@@ -126,13 +126,13 @@ test('SCRAM binds to the certificate, and nothing sent before TLS counts inside 
   assert.deepEqual(await ending(stuffed), ['E 08P01']);
 });
 
-test('psql requires channel binding, and gets it', { skip: !existsSync(PSQL) && 'psql 15 is not installed' }, () => {
+test('psql can log in with channel_binding=require', { skip: !existsSync(PSQL) && 'psql 15 is not installed' }, () => {
   const to = `host=127.0.0.1 port=${server.port} user=alice sslmode=require channel_binding=require`;
   const { stdout, stderr } = spawnSync(PSQL, ['-XAtc', 'SELECT 6 * 7', to], { env: { PGPASSWORD: PASSWORD } });
   assert.equal(`${stdout}${stderr}`, '42\n');
 });
 
-test('a new certificate is taken without a restart, and a broken one is not', async () => {
+test('a new certificate is loaded without a restart, and an invalid one is ignored', async () => {
   const subject = async () => {
     const wire = await Wire.open(server);
     await wire.startTls();
@@ -149,7 +149,7 @@ test('a new certificate is taken without a restart, and a broken one is not', as
   await eventually(async () => assert.equal(await subject(), 'second'));
 });
 
-test('a session ends with its user, password, login and token', async () => {
+test('a session ends on DROP USER, a password change, logout or token expiry', async () => {
   const [, , leaving] = await Promise.all(['dropped', 'changed', 'leaving'].map((id) => server.createUser(id)));
   const now = Math.floor(Date.now() / 1000);
   const signed = [{ alg: 'HS256', typ: 'JWT' },
@@ -162,7 +162,7 @@ test('a session ends with its user, password, login and token', async () => {
   await server.root().all("DROP USER 'dropped'; ALTER USER 'changed' SET PASSWORD 'Another-One-8!'");
   assert.deepEqual(await doomed[1].ask('SELECT 1'), ['E 28000']);
   await leaving.post('/v1/api/auth/logout', {});
-  clock.set(1 / 60); // the short token expires
+  clock.set(1 / 60); // The short-lived token expires.
   assert.deepEqual(await Promise.all(doomed.map(ending)), [['E 28000'], [], ['E 28000'], ['E 28000']]);
   assert.equal(await stays.value('SELECT 1'), '1');
   stays.close();
@@ -178,7 +178,7 @@ test('a user has a limited number of connections', async () => {
   await eventually(() => visit({ user: 'pool' }));
 });
 
-test('an older account gets its verifier at its next login', async () => {
+test('an account without a SCRAM verifier gets one at its next login', async () => {
   const old = await Server.start({ env: { KALAMDB_FAULT: 'auth.no_verifier:1+' } });
   await old.root().all(['a', 'b'].map((id) => `CREATE USER '${id}' WITH PASSWORD '${PASSWORD}'`).join(';'));
   await (remoteAddress && assert.rejects(visit({ user: 'a', from: remoteAddress }, old), /28P01/));
@@ -190,7 +190,7 @@ test('an older account gets its verifier at its next login', async () => {
   await old.stop();
 });
 
-test('TLS can be required, and the door can be shut', remote, async () => {
+test('TLS can be required, and the PostgreSQL protocol can be disabled', remote, async () => {
   server.configure({ 'postgres.require_tls': true });
   await server.restart();
   await assert.rejects(visit({ user: 'alice', from: remoteAddress }), /28000 this server requires TLS/);

@@ -1,4 +1,5 @@
-// Sessions of PostgreSQL's protocol beside each other: whose rows, isolation, row locks, cancelling, the server's stop.
+// Tests concurrent sessions of the PostgreSQL protocol: the session user, isolation, row locks, cancellation and server
+// shutdown.
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
 import { eventually } from './lib/random.js';
@@ -31,11 +32,11 @@ beforeEach(async () => {
 });
 afterEach(async () => {
   opened.splice(0).forEach((wire) => wire.close());
-  await (server.alive() && untilTransactions(0)); // a client that has gone leaves none
+  await (server.alive() && untilTransactions(0)); // A disconnected client must leave no open transaction.
 });
 after(() => server.stop());
 
-test('a session is its user, and SET ROLE is EXECUTE AS USER', async () => {
+test('a session runs as its user, and SET ROLE works like EXECUTE AS USER', async () => {
   const [alice, bob] = await Promise.all([connect('alice'), connect('bob')]);
   await alice.rows("INSERT INTO notes VALUES (1, 'hers')");
   assert.deepEqual(await bob.rows('SELECT body FROM notes'), []);
@@ -53,7 +54,7 @@ test('a session is its user, and SET ROLE is EXECUTE AS USER', async () => {
     [['2'], ['admin']]);
 });
 
-test('search_path and USE say where unqualified names are', async () => {
+test('search_path and USE resolve unqualified names', async () => {
   await a.rows(`CREATE SCHEMA shop; CREATE TABLE shop.counters (n TEXT PRIMARY KEY);
     INSERT INTO shop.counters VALUES ('shop')`);
   const first = 'SELECT n FROM counters LIMIT 1';
@@ -63,7 +64,7 @@ test('search_path and USE say where unqualified names are', async () => {
   assert.equal(await a.value(first), 'shop');
 });
 
-test('a name is found along the whole search_path, and made in its first schema', async () => {
+test('names are looked up along the whole search_path, and created in its first schema', async () => {
   await a.rows(`CREATE SCHEMA tenant; CREATE SCHEMA one; CREATE SCHEMA two; CREATE TYPE one.mood AS ENUM ('sad');
     CREATE TABLE one.tree (id INT PRIMARY KEY); INSERT INTO one.tree VALUES (1);
     CREATE TABLE two.tree (id INT PRIMARY KEY); INSERT INTO two.tree VALUES (2)`);
@@ -79,7 +80,7 @@ test('a name is found along the whole search_path, and made in its first schema'
   await a.rows('RESET search_path');
 });
 
-test('what tutorials write and is not here is refused with what takes its place', async () => {
+test('common unsupported PostgreSQL statements fail with a hint that names the alternative', async () => {
   const hints: [string, RegExp][] = [
     ['CREATE ROLE carol', /CREATE USER/], ['DO $$ BEGIN END $$', /one by one/],
     ['CREATE INDEX ON notes (lower(body))', /in a column/], ['CREATE TABLE t (took INTERVAL)', /seconds/],
@@ -91,7 +92,7 @@ test('what tutorials write and is not here is refused with what takes its place'
   }
 });
 
-test('READ COMMITTED sees each commit; SERIALIZABLE fails where that would show', async () => {
+test('READ COMMITTED sees each commit; REPEATABLE READ fails if its read set changes', async () => {
   await a.rows(`BEGIN; ${add(1)}; ${counters}`);
   assert.deepEqual(await b.rows(`${add(2)}; ${counters}`), [['0'], ['1']]);
   assert.deepEqual(await a.rows(`${counters}; COMMIT`), [['1'], ['1']]);
@@ -107,7 +108,7 @@ test('a statement outside a transaction waits for no lock, and is not overwritte
   assert.deepEqual(await a.rows(counters), [['10'], ['0']]);
 });
 
-test('transactions that change one row take turns', async () => {
+test('transactions that update the same row wait for each other', async () => {
   const clients = await Promise.all(Array.from({ length: 40 }, () => connect()));
   await Promise.all(clients.map(async (wire, i) => {
     for (let round = 0; round < 3; round++) {
@@ -121,7 +122,7 @@ test('transactions that change one row take turns', async () => {
   assert.deepEqual(await a.rows(counters), [['120'], ['0'], ['120']]);
 });
 
-test('a wait for a row ends with a deadlock, a timeout, a cancel request, or its holder', async () => {
+test("a row lock wait ends with a deadlock, a timeout, a cancel request or the holder's commit", async () => {
   await a.rows(`BEGIN; ${add(1)}; INSERT INTO counters VALUES (3, 0)`);
   await b.rows(`BEGIN; ${add(2)}; SAVEPOINT s`);
   assert.deepEqual((await b.ask(`SET LOCAL lock_timeout = 30; ${add(1)}`)).slice(1), ['E 55P03', 'Z E']);
@@ -143,7 +144,7 @@ test('a wait for a row ends with a deadlock, a timeout, a cancel request, or its
   assert.deepEqual(await second, ['C BEGIN', 'E 23505', 'Z E']);
 });
 
-test('only the right key cancels, and only what is running', async () => {
+test('a cancel request needs the correct key, and affects only a running statement', async () => {
   await a.cancel(server);
   assert.equal(await a.value('SELECT 1'), '1');
   const answer = a.ask(run(ENDLESS), sync);
@@ -159,19 +160,19 @@ test('only the right key cancels, and only what is running', async () => {
   await eventually(async () => assert.equal(await running(), 0));
 });
 
-test('timeouts that a session sets itself', async () => {
+test('a session can set its own statement and idle timeouts', async () => {
   assert.deepEqual(await a.ask(`SET statement_timeout = 50; ${ENDLESS}`), ['C SET', 'E 57014', 'Z I']);
   await a.rows(`SET idle_in_transaction_session_timeout = 50; BEGIN; ${add(1)}`);
   await b.rows('SET idle_session_timeout = 50');
   assert.deepEqual((await Promise.all([a.until(), b.until()])).flat().map(brief), ['E 25P03', 'E 57P05']);
 });
 
-test('statements that cannot be taken back run by themselves, unless the client has said BEGIN', async () => {
+test('non-transactional statements run individually, and are rejected after an explicit BEGIN', async () => {
   assert.deepEqual(await a.ask("CREATE USER 'c'; CREATE USER 'd'"), ['C CREATE ROLE', 'C CREATE ROLE', 'Z I']);
   await assert.rejects(a.rows("BEGIN; CREATE USER 'e'"), /not allowed in a transaction/);
 });
 
-test('a server that stops says 57P01, and keeps what was committed', async () => {
+test('a shutdown sends 57P01 to each session, and keeps committed data', async () => {
   await a.rows(add(1));
   await b.rows(`BEGIN; ${add(2)}`);
   await server.restart();

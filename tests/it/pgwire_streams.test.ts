@@ -1,4 +1,5 @@
-// COPY, cursors and advisory locks on PostgreSQL's door: beside PostgreSQL, and where several connections meet.
+// Tests COPY, cursors and advisory locks over the PostgreSQL protocol, by comparison with PostgreSQL and with several
+// concurrent connections.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { type Turn, besidePostgres } from './lib/converse.js';
@@ -120,7 +121,7 @@ after(() => (wires.forEach((w) => w.close()), server.stop()));
 
 besidePostgres(() => server, conversations);
 
-test('COPY stays in its partition, names the line that is wrong, and has no files', async () => {
+test("COPY uses the user's partition, reports the failing line, and cannot access server files", async () => {
   const [admin, alice, bob] = await Promise.all(['admin', 'alice', 'bob'].map(connect));
   await admin.rows('CREATE USER TABLE notes (id INT PRIMARY KEY, v TEXT)');
   const lines = Array.from({ length: 20000 }, (_, i) => `${i}\tnote ${i}\n`);
@@ -139,7 +140,7 @@ test('COPY stays in its partition, names the line that is wrong, and has no file
   assert.equal(await (await connect('bob')).value('SELECT count(*) FROM notes'), '0');
 });
 
-test('COPY within small limits: batches shrink, and what cannot fit fails as a whole', async (t) => {
+test('under small limits, COPY uses smaller batches, and fails atomically if a row does not fit', async (t) => {
   const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20, 'limits.max_result_bytes': 65536,
     'execution.max_parameters': 50 } });
   t.after(() => small.stop());
@@ -161,13 +162,16 @@ test('COPY within small limits: batches shrink, and what cannot fit fails as a w
 
 const tries = async (wire: Wire, key: number | string,
     how = '') => (await wire.value(`SELECT pg_try_advisory_xact_lock${how}(${key})`)) === 't';
-/** Returns when the lock is waited for, which keeps out even those who could share it with its holder. */
+/**
+ * Requests the exclusive lock on `wire`, and returns once the request is queued. A queued request blocks even shared
+ * requests that are compatible with the holder, which is how `onlooker` detects it.
+ */
 async function beginWaiting(wire: Wire, key: number, onlooker: Wire): Promise<void> {
   wire.send(query(`SELECT pg_advisory_lock(${key})`));
   await eventually(async () => assert.ok(!(await tries(onlooker, key, '_shared'))));
 }
 
-test('an advisory lock has one holder among the connections of a user', async () => {
+test("an exclusive advisory lock has only one holder among a user's connections", async () => {
   const [a, b, bob, admin, other] = await Promise.all(['alice', 'alice', 'bob', 'admin', 'other'].map(connect));
   await a.rows('SELECT pg_advisory_lock(1), pg_advisory_lock(1), pg_advisory_lock_shared(2)');
   assert.deepEqual([await tries(b, 1), await tries(b, 1, '_shared'), await tries(b, '0, 1'), await tries(b, 2),

@@ -1,5 +1,6 @@
-// A row that policies hide leaves no trace. Every hidden row has a canary, which no answer may hold; and a user's
-// answers are the same before such rows are there and afterwards, so that no count, rank or error tells of them either.
+// Tests that rows hidden by policies leave no trace. Every hidden row contains a canary value, which must not appear in
+// any response. A user's responses must also be identical before and after the hidden rows are inserted, so that no
+// count, rank or error reveals them.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { startOneOrThree } from './lib/cluster.js';
@@ -9,8 +10,9 @@ import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { unzip } from './lib/zip.js';
 
-const canary = /canary|\b777\d{4}\b/i; // the word, or the id of a hidden row
-const half = 2100; // of the rows: together enough for the graph of a vector index
+const canary = /canary|\b777\d{4}\b/i; // matches the canary word or the id of a hidden row
+// Number of visible rows, and also of hidden rows. Together they are enough for a vector index to build its graph.
+const half = 2100;
 const near = "'[0.5, 0.5, 0.5]'";
 
 const queries = [
@@ -30,18 +32,18 @@ const queries = [
   'SELECT * FROM c.newest',
   'SELECT id, title FROM c.posts WHERE _deleted = true',
   'SELECT count(*) FROM c.posts WHERE _deleted = true AND id = 7770003',
-  // errors that would quote a hidden row, or happen for one alone
+  // Queries whose error would quote a hidden row, or would occur only for a hidden row.
   'SELECT count(*) FROM c.posts WHERE title::int > 0',
   'SELECT sum(title::int) FROM c.posts GROUP BY room ORDER BY room',
   'SELECT count(*) FROM c.posts WHERE 1 / (room - 9) = 0',
   'SELECT 1 / (room - 9) FROM c.posts WHERE id = 7770001',
   'SELECT count(*) FROM c.posts a JOIN c.posts b ON a.title::int = b.id',
-  // texts
+  // Text search.
   "SELECT id FROM c.posts WHERE body @@ 'canary'",
   "SELECT count(*) FROM c.posts WHERE body @@ 'garden'",
   "SELECT id, RANK(), HIGHLIGHT(body) FROM c.posts WHERE body @@ 'garden' ORDER BY RANK() DESC, id DESC LIMIT 5",
   "SELECT room, count(*) FROM c.posts WHERE body @@ 'garden OR canary' GROUP BY room ORDER BY room",
-  // what the server knows of the table
+  // Statistics, plans and copies of the table.
   'SHOW STATS FOR TABLE c.posts',
   'SHOW MANIFEST',
   'SELECT * FROM system.user_stats',
@@ -53,7 +55,7 @@ const queries = [
   "COPY c.posts TO STORAGE 'local' 'posts.csv'",
   'CREATE TABLE c.loot AS SELECT * FROM c.posts',
 ];
-// Each is taken back.
+// Each of these writes is rolled back.
 const writes = [
   'UPDATE c.posts SET body = title::int::text WHERE id > 2095 RETURNING id',
   "UPDATE c.posts SET body = 'x' WHERE id = 7770001 RETURNING *",
@@ -112,22 +114,23 @@ before(async () => {
     DELETE FROM c.posts WHERE id = 5`);
   alone = await answers();
   assert.equal(alone.filter((text) => text.includes('"sqlstate"')).length, 10, alone.join('\n'));
-  // Hidden rows are the newest, the greatest, the nearest and the best matches.
+  // The hidden rows are the newest, the largest, the nearest and the best matches, so a leak would affect every
+  // ordering.
   await root.all(`INSERT INTO c.posts SELECT 7770000 + i, 9, 'canary ' || i, 'garden garden canary', ${point(0.3)}
       FROM generate_series(1, ${half}) g(i);
     DELETE FROM c.posts WHERE id = 7770003`);
 });
 after(() => Promise.all(servers.map((s) => s.stop())));
 
-test('who passes by the policies finds the canary', async () => {
+test('a role that bypasses the policies finds the canary', async () => {
   for (const sql of [queries[0], ...searches.filter((search) => !search.includes('::int'))]) {
     assert.match(JSON.stringify(await root.rows(sql)), canary, sql);
   }
 });
 
-test('without indexes', assertNoTrace);
+test('hidden rows leave no trace without indexes', assertNoTrace);
 
-test('with indexes of all kinds', async () => {
+test('hidden rows leave no trace with text, vector and ordinary indexes', async () => {
   await root.all(`CREATE INDEX ON c.posts USING text (body);
     CREATE INDEX ON c.posts USING hnsw (e vector_l2_ops) WITH (m = 8, ef_construction = 32)`);
   await eventually(async () => assert.match(await planOf(searches[0]), /vector index[^]*Rows read: \d{1,3}\n/), 60_000);
@@ -139,12 +142,12 @@ test('with indexes of all kinds', async () => {
   await assertNoTrace();
 });
 
-test('archived', async () => {
+test('hidden rows leave no trace after they are archived', async () => {
   await flush(root, 'c.posts');
   await assertNoTrace();
 });
 
-test('a key that a hidden row has is taken, and nothing more is said of that row', async () => {
+test('a key conflict with a hidden row reveals nothing else about that row', async () => {
   for (const sql of ['INSERT INTO c.posts (id, room) VALUES (7770001, 1)',
     'INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT (id) DO UPDATE SET body = posts.title::int::text',
     "INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT (id) DO UPDATE SET body = '' " +
@@ -171,8 +174,8 @@ test('COPY obeys the policies', async () => {
   await ann.fail("SELECT * FROM read_parquet(STORAGE 'local', 'c/posts/*.parquet')", 'PERMISSION_DENIED');
 });
 
-test('system relations and exports', async () => {
-  const eve = await server.createUser('eve'); // whose own statements have never named the canary
+test('hidden rows leave no trace in system relations and exports', async () => {
+  const eve = await server.createUser('eve'); // a new user, whose own statements have never contained the canary
   await root.ok("INSERT INTO c.members VALUES ('eve', 1)");
   await eve.ok('INSERT INTO c.own SELECT id, title FROM c.posts');
   const relations = await root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables

@@ -1,4 +1,5 @@
-// What people try who know PostgreSQL's or Supabase's way is refused with what to do instead.
+// Tests that unsupported statements that are common in PostgreSQL or Supabase fail with a hint that names the
+// alternative.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Server } from './lib/server.js';

@@ -1,5 +1,5 @@
-// Live queries on tables with policies: a copy that is kept from messages alone equals a fresh SELECT of its user,
-// while memberships change, and no message ever holds a row that its user may not see.
+// Tests live queries on tables with policies. While memberships change, the rows that a client builds from its messages
+// must equal a SELECT by the same user, and no message may contain a row that the user cannot see.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -31,7 +31,7 @@ async function makeTables(root: Client, policy = mine, indexed = true): Promise<
 }
 
 let syncs = 0;
-/** Until the socket has been told of all that is committed. */
+/** Waits until the socket has received all committed changes. */
 async function sync(socket: Socket): Promise<void> {
   const id = ++syncs;
   const from = socket.messages.length;
@@ -44,7 +44,7 @@ async function watch(user: Client, sql: string, options: SubscribeOptions | null
   await copy.connect();
   return copy;
 }
-/** The events since the last call, as "insert 1". */
+/** Returns the events since the previous call, each as its change type and row id, for example "insert 1". */
 async function news(copy: Copy): Promise<string[]> {
   await sync(copy.socket!);
   return copy.history.splice(0).flatMap((m) => {
@@ -53,7 +53,7 @@ async function news(copy: Copy): Promise<string[]> {
   });
 }
 
-test('who joins sees the rows appear, who is removed sees them go, as ordinary events', async () => {
+test('gaining or losing a membership is delivered as ordinary inserts and deletes', async () => {
   const root = server.root();
   await makeTables(root);
   await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
@@ -71,14 +71,15 @@ test('who joins sees the rows appear, who is removed sees them go, as ordinary e
   await root.ok(`INSERT INTO t.messages (id, room) VALUES (5, 2), (6, 3)`);
   assert.deepEqual(await told(), copies.map(() => ['insert 5']));
 
-  // Columns that no policy reads, and the memberships of others, disturb nobody.
+  // Changes to columns that no policy reads, or to other users' memberships, cause no events and no catch-up.
   const catchUps = () => root.value(`SELECT sum(run_us) FROM system.live`);
   const ran = await catchUps();
   await root.all(`UPDATE t.members SET seen = 5 WHERE TRUE; DELETE FROM t.members WHERE user_id = 'bob'`);
   assert.deepEqual(await told(), [[], [], [], []]);
   assert.equal(await catchUps(), ran);
 
-  // A row of the commit that removes her is not hers any more, although it was written first.
+  // Rows written in the commit that removes Alice's membership are hidden from her, even if they were written before
+  // the removal.
   await root.all(`BEGIN; INSERT INTO t.messages VALUES (7, 2, 'bob', 'canary');
     UPDATE t.messages SET body = 'canary' WHERE id = 2; DELETE FROM t.members WHERE room = 2; COMMIT`);
   assert.deepEqual(await told(), copies.map(() => ['delete 2', 'delete 3', 'delete 5']));
@@ -95,7 +96,7 @@ test('who joins sees the rows appear, who is removed sees them go, as ordinary e
   copies.forEach((copy) => copy.disconnect());
 });
 
-test('a row for which policies take long ends no subscription, seen or hidden', async () => {
+test('a row with an expensive policy check does not end a subscription, whether visible or hidden', async () => {
   const root = server.root();
   const crowded = '(SELECT count(*) FROM members m WHERE m.room = messages.room) > 1';
   for (const policy of [`${crowded} AND ${mine}`, "body::JSON ->> 'to' = CURRENT_USER()"]) {
@@ -118,14 +119,15 @@ test('a row for which policies take long ends no subscription, seen or hidden', 
   }
 });
 
-test('a resume tells changes of its own rooms alone, and who was removed meanwhile keeps nothing', async () => {
+test("a resume sends only changes in the user's rooms, and removes rows that the user can no longer see", async () => {
   const root = server.root();
   await makeTables(root);
   await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
     INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 1), (3, 2), (4, 2)`);
   const copy = await watch(users[0], 'SELECT * FROM t.messages');
   const away = async (sql: string) => {
-    await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`); // its cursor is past the definitions
+    // Advances the cursor past the schema changes.
+    await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`);
     await news(copy);
     copy.disconnect();
     await root.all(sql);
@@ -142,10 +144,11 @@ test('a resume tells changes of its own rooms alone, and who was removed meanwhi
   copy.disconnect();
 });
 
-test('a cursor from before a deletion does not bring the row to light', async () => {
+test('resuming from a cursor before a deletion does not reveal the deleted row', async () => {
   const root = server.root();
   await makeTables(root, 'TRUE');
-  await eventually(async () => { // a cursor from the millisecond of a definition would get all rows
+  // Retries because a cursor from the same millisecond as a schema change reloads all rows.
+  await eventually(async () => {
     const seq = await root.value("INSERT INTO t.messages (id, body) VALUES (1, 'canary') RETURNING _seq");
     await root.ok('DELETE FROM t.messages WHERE id = 1');
     const socket = await Socket.open(users[0]);
@@ -157,7 +160,7 @@ test('a cursor from before a deletion does not bring the row to light', async ()
   });
 });
 
-test('the sets of one user have a limit together', async () => {
+test("the policy sets of one user's subscriptions share a memory limit", async () => {
   const root = server.root();
   await makeTables(root);
   await root.ok('ALTER TABLE t.members ADD COLUMN note TEXT');
@@ -182,7 +185,7 @@ test('the sets of one user have a limit together', async () => {
   await Promise.all([socket.close(), other.close()]);
 });
 
-test('a resume under a policy that reads claims gets all rows: the last login may have had others', async () => {
+test('a resume under a policy that reads claims reloads all rows, because the claims may have changed', async () => {
   const root = server.root();
   await makeTables(root, "sender = current_setting('request.jwt.claims', true)::json ->> 'sub'");
   await root.ok("INSERT INTO t.messages (id, sender) VALUES (1, 'alice'), (2, 'bob')");
@@ -195,7 +198,7 @@ test('a resume under a policy that reads claims gets all rows: the last login ma
   copy.disconnect();
 });
 
-// ---- at random ----
+// ---- randomized tests ----
 
 const policies = [
   mine,
@@ -218,7 +221,7 @@ const queries: [string, KeyMode][] = [
   ['SELECT room, count(*) AS n FROM t.messages GROUP BY room', 'row'],
 ];
 
-/** Rows of room 0 have ids from 9000 on, and no policy shows them to anybody. */
+/** Returns a random write. Rows in room 0 have ids from 9000 up, and every policy hides them from all users. */
 function statement(r: Random): string {
   const [id, room, who] = [r.range(1, 25), r.range(1, 4), `'${r.pick(names)}'`];
   return r.pick([
@@ -252,7 +255,7 @@ async function differences(copies: Copy[]): Promise<string[]> {
 async function atRandom(r: Random, root: Client, readers: Client[], policy: string, rounds: number): Promise<void> {
   await makeTables(root, policy, r.chance(0.7));
   const sockets = await Promise.all(readers.map((user) => Socket.open(user)));
-  const brokenOff: Copy[] = []; // clients that know what one of the copies knew after some message
+  const brokenOff: Copy[] = []; // clones of the copies, taken after a random message, that resume later
   const copies = readers.flatMap((user, u) => queries.map(([sql, mode], i) => {
     const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { guarded: true });
     const take = copy.take.bind(copy);
@@ -280,14 +283,14 @@ async function atRandom(r: Random, root: Client, readers: Client[], policy: stri
   sockets.forEach((socket) => socket.drop());
 }
 
-test('copies equal a fresh SELECT under random writes, memberships and broken connections', async () => {
+test('subscribed rows match a SELECT under random writes, membership changes and disconnects', async () => {
   const r = seeded('policies');
   for (const policy of policies) {
     await atRandom(r, server.root(), users, policy, scaled(5));
   }
 });
 
-test('the same at each of three servers', async () => {
+test('subscribed rows match a SELECT on each node of a three-node cluster', async () => {
   const nodes = await startCluster({});
   try {
     const leader = await findLeader(nodes);

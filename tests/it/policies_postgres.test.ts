@@ -1,8 +1,8 @@
-// Row-level security beside PostgreSQL 15: random policies and statements (lib/pgpolicies.ts), as several users, have
-// to give the same rows, counts and SQLSTATEs, and leave the same tables.
+// Compares row-level security with PostgreSQL 15. Random policies and statements (lib/pgpolicies.ts), run as several
+// users, must produce the same rows, counts and SQLSTATEs, and leave the same table contents.
 //
-// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_NODES=3 gives each user another server of
-// a cluster. Skipped where there is no PostgreSQL.
+// KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. KL_IT_NODES=3 connects each user to a different node of
+// a cluster. The test is skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { request } from 'node:http';
 import { test } from 'node:test';
@@ -17,10 +17,11 @@ const total = scaled(300);
 const perRound = 50;
 const lanes = 4;
 
-const seeds: number[] = []; // of the rounds that are left
+const seeds: number[] = []; // seeds of the remaining rounds
 const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, transactions: 0, archived: 0 };
 
-// Client's own way, by fetch() and with a check of each answer's form, would take more time than both databases.
+// Sends an SQL request with node:http. Client uses fetch() and validates every response, which would take more time
+// than both databases together.
 function post(client: Client, body: object): Promise<Answer> {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${client.token}` };
   return new Promise((resolve, reject) => {
@@ -36,10 +37,10 @@ function lines(rows: unknown[][], ordered = false): string[] {
   return ordered ? all : all.sort();
 }
 
-// New tables in a namespace of their own, with new policies, and some statements.
+// One round of the test: creates tables and policies in a new namespace, and runs random statements on them.
 class Round {
   private readonly generator: PolicyGenerator;
-  private readonly told: string[] = []; // all that was done, to repeat a failure by hand
+  private readonly told: string[] = []; // all executed statements, for reproducing a failure by hand
   private transaction?: string;
 
   constructor(private readonly name: string, private readonly random: Random, private readonly pg: PgClient,
@@ -65,7 +66,8 @@ class Round {
     return this.pg.query(`SET ROLE ${who}; ${sql}`);
   }
 
-  // `by` sends it in the name of `who`. False: it has failed on both sides.
+  // Runs the statement on both servers as `user`, and asserts that the results match. In KalamDB, the request is sent
+  // by the account named in `by`. Returns false if the statement failed on both servers.
   private async compare(by: string, who: string, s: Statement): Promise<boolean> {
     const sql = by === who ? s.sql : `EXECUTE AS USER '${who}' (${s.sql})`;
     const ours = await this.send(by, sql, this.transaction !== undefined);
@@ -108,7 +110,8 @@ class Round {
     seen.archived += ids.length;
   }
 
-  // Of one user, or of root, who writes past the policies and acts for all users in turn.
+  // Runs a random transaction, and returns its number of statements. The caller is either one user, or root, which
+  // bypasses the policies and also executes statements as other users.
   private async runTransaction(): Promise<number> {
     const by = this.random.pick([...users, 'root', 'root']);
     let [done, ok] = [0, true];
@@ -166,7 +169,7 @@ class Round {
   }
 }
 
-test('statements under random policies do what they do in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+test('statements under random policies behave as in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
   const random = seeded('policies', 1);
   const [postgres, servers] =
     await Promise.all([Postgres.start(), startOneOrThree({ config: { 'storage.durability': 'async' } })]);

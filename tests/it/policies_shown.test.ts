@@ -1,4 +1,4 @@
-// Where policies can be seen, and what carries them: listings, EXPLAIN, `kalam`, dumps and backups.
+// Tests how policies appear in listings, EXPLAIN and `kalam`, and that dumps and backups preserve them.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -44,7 +44,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('pg_policies and SHOW POLICIES', async () => {
+test('pg_policies and SHOW POLICIES list the policies', async () => {
   const posts = [
     ['s', 'posts', 'Members "read"; all.', 'PERMISSIVE', '{anon,authenticated}', 'SELECT', MEMBER, null],
     ['s', 'posts', 'published', 'RESTRICTIVE', '{public}', 'ALL', 'NOT draft', 'TRUE']];
@@ -56,13 +56,14 @@ test('pg_policies and SHOW POLICIES', async () => {
   assert.equal((await root.objects('SHOW POLICIES ON s.members'))[0].with_check, 'who = CURRENT_USER()');
   await root.fail('SHOW POLICIES ON s.nothing', undefined, /not found/);
 
-  for (const sql of ['SHOW POLICIES', 'SELECT * FROM pg_policies']) { // no conditions, and nothing of a closed table
+  for (const sql of ['SHOW POLICIES', 'SELECT * FROM pg_policies']) {
+    // Users see no policy expressions, and no policies of tables that they cannot access.
     assert.deepEqual(await ann.rows(sql), posts.map((row) => [...row.slice(0, 6), null, null]));
   }
   assert.deepEqual(await ann.rows('SHOW POLICIES ON s.members'), []);
 });
 
-test('users find a table that policies open', async () => {
+test('users can discover a table to which policies give them access', async () => {
   assert.match(String(await ann.rows('SHOW TABLES IN s')), /"row_security":true/);
   assert.match(String(await ann.rows('DESCRIBE s.posts')), /draft/);
   assert.match(String(await ann.rows('SELECT table_name FROM information_schema.columns')), /posts/);
@@ -73,7 +74,7 @@ test('users find a table that policies open', async () => {
   assert.equal((await ann.fail('SELECT * FROM s.member')).hint, undefined);
 });
 
-test('EXPLAIN names the policies, and POLICIES counts what each lets through', async () => {
+test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that each allows', async () => {
   const both = 'for SELECT: "Members "read"; all." AND "published"';
   assert.equal(await explain('SELECT id FROM s.posts'), `Native select from s.posts
   Partition: shared
@@ -101,14 +102,14 @@ test('EXPLAIN names the policies, and POLICIES counts what each lets through', a
   await service.fail("EXECUTE AS USER 'ann' (EXPLAIN (POLICIES) SELECT * FROM s.posts)", 'PERMISSION_DENIED');
 });
 
-test('\\d shows them', () => {
+test('\\d shows the policies of a table', () => {
   const text = kalam(server, '--format', 'table', '-c', '\\d s.posts');
   assert.match(text, /s\.posts, type shared.*, row-level security\n/);
   assert.match(text, /published\W+restrictive\W+ALL\W+public\W+NOT draft\W+TRUE/);
   assert.match(kalam(server, '--format', 'table', '-c', '\\d s.members'), /disabled: closed to users/);
 });
 
-test('a dump has them after all tables, and makes the same ones', async (t) => {
+test('a dump creates policies after all tables, and restores them unchanged', async (t) => {
   assert.ok(String(await root.rows('SHOW CREATE TABLE s.posts')).endsWith(`;
 ALTER TABLE s.posts ENABLE ROW LEVEL SECURITY;
 CREATE POLICY published ON s.posts AS RESTRICTIVE FOR ALL USING (NOT draft) WITH CHECK (TRUE);
@@ -122,13 +123,13 @@ CREATE POLICY "Members ""read""; all." ON s.posts FOR SELECT TO anon, authentica
   await other.root().fail("EXECUTE AS USER 'ann' (INSERT INTO s.members VALUES ('ann', 2))");
 });
 
-test('backups carry them, and a table that is restored by itself opens nothing', async () => {
+test('backups contain policies, and restoring a single table never widens access', async () => {
   const policies = await root.rows('SHOW POLICIES');
   await job("BACKUP DATABASE TO 'all'");
   await root.all(`DROP POLICY published ON s.posts; ALTER TABLE s.members ENABLE ROW LEVEL SECURITY;
     ALTER TABLE s.news ENABLE ROW LEVEL SECURITY`);
 
-  await job("RESTORE TABLE s.posts FROM 'all'"); // in place: the policies of today stay
+  await job("RESTORE TABLE s.posts FROM 'all'"); // An in-place restore keeps the current policies.
   assert.equal(await seen('s.posts'), '1,2');
   for (const name of ['s.posts', 's.news']) {
     assert.match(await job(`RESTORE TABLE ${name} FROM 'all' INTO ${name}_old`), /closed to users/);
@@ -137,7 +138,7 @@ test('backups carry them, and a table that is restored by itself opens nothing',
   await root.ok('ALTER TABLE s.posts_old ENABLE ROW LEVEL SECURITY');
   assert.equal(await seen('s.posts_old'), '1');
 
-  // `room` inside the subquery would now be that of the post, and every post open.
+  // After the rename, `room` in the subquery would refer to the post's own column, which would make every post visible.
   await root.all('DROP TABLE s.posts; DROP TABLE s.posts_old; ALTER TABLE s.members RENAME COLUMN room TO room_id');
   assert.match(await job("RESTORE TABLE s.posts FROM 'all'"), /closed to users/);
   await ann.fail('SELECT * FROM s.posts', 'PERMISSION_DENIED');
@@ -148,7 +149,7 @@ test('backups carry them, and a table that is restored by itself opens nothing',
   await ann.fail("INSERT INTO s.members VALUES ('ann', 2)", 'PERMISSION_DENIED');
 });
 
-test('the restore of a namespace breaks no policy of another, and a bound service mends none', async () => {
+test("a restore cannot break another namespace's policy, and a service cannot recreate its table", async () => {
   await root.all('CREATE NAMESPACE lists; CREATE NAMESPACE docs; CREATE TABLE lists.other (id INT PRIMARY KEY)');
   await job("BACKUP DATABASE lists TO 'before'");
   await root.all(`CREATE TABLE lists.readers (who TEXT PRIMARY KEY); INSERT INTO lists.readers VALUES ('ann');

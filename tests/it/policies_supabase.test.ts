@@ -1,5 +1,5 @@
-// Policies as Supabase's guides teach them, run as they are taught, for people with tokens of the kind that it issues.
-// The tables are ours: those of the guides refer to auth.users.
+// Runs the policies from Supabase's guides unchanged, for users whose tokens have the claims that Supabase issues. The
+// tables are defined here, because the tables in the guides refer to auth.users.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -40,13 +40,14 @@ const table = (name: string) => `drop table if exists ${name};
     (2, '${BOB}', 2, 'bob@other.example', 'other', now()), (3, '${BOB}', 3, null, null, now() - interval '2 days');
   alter table "${name}" enable row level security;`;
 
-// The ids that ann, bob and the guest see, from both executors.
+// Asserts which ids ann, bob and the guest can read, in that order, with a plain query and with a grouped query.
 async function assertSeen(name: string, ...ids: string[]): Promise<void> {
   for (const rest of ['order by id', 'group by id order by id']) {
     const seen = [ann, bob, guest].map((who) => who.rows(`select id from ${name} ${rest}`, undefined, 'public'));
     assert.deepEqual((await Promise.all(seen)).map(String), ids);
   }
 }
+/** Defines a test that creates a table with the given policies and checks the ids that each user can read. */
 function reads(title: string, policies: string, ...ids: string[]): void {
   test(title, async () => {
     const name = / on (?:public\.)?(\w+)/.exec(policies)![1];
@@ -83,7 +84,8 @@ reads('by teams, as a join', `create policy "rls_test_select" on test_table to a
 '1,3', '2', '');
 reads('by teams, as an array', `create policy "rls_test_select" on test_table to authenticated
   using ( team_id = any(array(select team_id from team_user where user_id = auth.uid())) );`, '1,3', '2', '');
-// The guide has `team_id in (select auth.jwt() -> 'app_metadata' -> 'teams')`, which PostgreSQL refuses for a number.
+// The guide uses `team_id in (select auth.jwt() -> 'app_metadata' -> 'teams')`, which PostgreSQL rejects for a numeric
+// column.
 reads('by teams among the claims', `create policy "User is in team" on my_table to authenticated
   using ( team_id in (select jsonb_array_elements_text(auth.jwt() -> 'app_metadata' -> 'teams')::int) );`,
 '1,3', '', '');
@@ -99,7 +101,7 @@ reads('by the setting', `create policy "own" on todos
   using ( user_id = (nullif(current_setting('request.jwt.claims', true), '')::jsonb ->> 'sub')::uuid );`,
 '1', '2,3', '');
 
-test('writing one\'s own', async () => {
+test('users can write only their own rows', async () => {
   await define(`${table('profiles')}
     create policy "User can see their own profile only." on profiles for select
       to authenticated using ( (select auth.uid()) = user_id );
@@ -122,7 +124,7 @@ test('writing one\'s own', async () => {
   assert.equal(await changed(bob, 'update profiles set team_id = 8 where id > 0'), 0);
 });
 
-test('anonymous users read, others write too', async () => {
+test('anonymous users can only read, and permanent users can also write', async () => {
   await define(`${table('news_feed')}
     create policy "Only permanent users can post to the news feed" on news_feed as restrictive for insert
       to authenticated with check ((select (auth.jwt()->>'is_anonymous')::boolean) is false );

@@ -115,7 +115,8 @@ test("a policy sees the claims of a trusted issuer's token", async () => {
 
   const copy = new Copy(signed, 'c', 'SELECT id FROM t.claimed', 'auto');
   await copy.connect();
-  await root.all("CREATE USER another; INSERT INTO t.claimed VALUES (3, 'acme')"); // makes sockets check their logins
+  // This makes WebSocket connections check their logins again.
+  await root.all("CREATE USER another; INSERT INTO t.claimed VALUES (3, 'acme')");
   await eventually(() => assert.equal(copy.rows.size, 2));
   copy.disconnect();
 

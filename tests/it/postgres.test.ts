@@ -1,9 +1,9 @@
-// Three answers to one statement: random schemas, rows and statements run here (once by any way that the server knows,
-// once all in DuckDB) and on PostgreSQL 15. Values, types, number of rows and errors have to agree, but for what
-// docs/differences.md lists.
+// Differential test against PostgreSQL 15. Random schemas, rows and statements run on PostgreSQL and on two servers:
+// one that chooses access paths at random, and one that runs everything in DuckDB. Values, types, row counts and errors
+// must match, except for the differences listed in docs/differences.md.
 //
-// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_ALL prints whatever differs at once, with the
-// statements that made the tables. Skipped, with the reason, where there is no PostgreSQL.
+// KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length. KL_IT_ALL prints each difference immediately, with the
+// statements that created the tables. The test is skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, type Client, type Reply } from './lib/http.js';
@@ -35,16 +35,17 @@ after(async () => {
 
 const counts = { statements: 0, same: 0, error: 0, refused: 0, lazy: 0, unsupported: 0, different: 0, lost: 0 };
 const reasons = new Map<string, number>();
-const differences = new Map<string, { count: number; example: string }>(); // by what they are about
+// Differences, grouped by their description with names and numbers removed.
+const differences = new Map<string, { count: number; example: string }>();
 
-// One lane: its own namespace and schema, emptied and filled anew each round.
+// An independent sequence of rounds with its own namespace and schema. Each round creates and populates new tables.
 class Lane {
   private readonly clients: Client[];
   private tables: Table[] = [];
   private generator!: Generator;
   private subqueries!: CorrelatedGenerator;
   private next = 1000;
-  private made: string[] = []; // what the tables of this round come from
+  private made: string[] = []; // the statements that built this round's tables
   constructor(
     private readonly name: string,
     private readonly random: Random,
@@ -59,7 +60,8 @@ class Lane {
   private async everywhere(sql: string): Promise<void> {
     await Promise.all([...this.clients.map((c) => c.ok(forKalam(sql), undefined, this.name)), this.pg.ok(forPg(sql))]);
   }
-  // How many statements it had: fewer when the three no longer hold the same rows.
+  // Runs one round and returns the number of statements that it ran. The round ends early if the three servers no
+  // longer hold the same rows.
   async round(statements: number): Promise<number> {
     this.generator = new Generator(this.random, this.random.chance(0.3) ? 0.15 : 0);
     const tables = Array.from({ length: this.random.range(1, 3) }, (_, i) => this.generator.table(`t${i}`));
@@ -94,7 +96,7 @@ class Lane {
     }
     return done;
   }
-  // False when the round cannot go on.
+  // Runs one random statement. Returns false if the round cannot continue.
   private async statement(): Promise<boolean> {
     if (this.random.chance(correlated)) {
       return this.random.chance(0.2) ? await this.write(this.subqueries.write()) :
@@ -151,7 +153,8 @@ class Lane {
       }
     }
   }
-  // What is not supported here does not reach PostgreSQL. After it the whole table is compared.
+  // Runs a write on all servers and then compares the whole table. A statement that KalamDB does not support is not
+  // sent to PostgreSQL. Returns false if the servers may now hold different rows.
   private async write(s: Statement): Promise<boolean> {
     const mine: Reply[] = await Promise.all(this.clients.map((c) => c.sql(forKalam(s.sql), undefined, this.name)));
     const failed = mine.map((r) => (r.status === 'error' ? r.error!.message : undefined));
@@ -166,7 +169,8 @@ class Lane {
     const theirs = await this.pg.query(forPg(s.sql));
     const verdicts = mine.map((r) => compare(r, theirs, { strict: false, sorted: s.sorted, sql: s.sql }));
     verdicts.forEach((v, i) => this.count(s, executors[i], v));
-    // An error on one side only: whose time no one promises, or a difference that is counted.
+    // The write failed on only one side, so the tables may differ. Either the error depends on an unspecified order of
+    // evaluation, or it has already been counted as a difference.
     if (failed.some((f) => (f === undefined) !== (theirs.error === undefined))) {
       counts.lost++;
       if (process.env.KL_IT_ALL) {
@@ -190,9 +194,9 @@ class Lane {
   }
 }
 
-test('random statements mean what they mean in PostgreSQL', { skip: missing, timeout: 600_000 + 300 * total },
+test('random statements return the same results as in PostgreSQL', { skip: missing, timeout: 600_000 + 300 * total },
   async () => {
-    const random = seeded('postgres', 2026); // KL_IT_SEED=random looks for more
+    const random = seeded('postgres', 2026); // KL_IT_SEED=random tries other statements
     const all =
       Array.from({ length: lanes }, (_, i) => ({ name: `lane${i}`, random: new Random(random.int(2 ** 31)) }));
     await Promise.all(

@@ -1,6 +1,6 @@
-// A text in a column, cast to each type: here (once as the server chooses, once in DuckDB) and on PostgreSQL 15. Values
-// have to agree, and what is an error has to be one everywhere, but for what docs/differences.md lists under "Texts as
-// values" and "Ranges".
+// Casts strings in a column to each type, with the default executor, with DuckDB and on PostgreSQL 15. The values must
+// match, and a cast that fails on one must fail on all. The exceptions are the accepted string formats and value ranges
+// that docs/differences.md lists.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond } from './lib/http.js';
@@ -122,6 +122,7 @@ const texts = [
   '"x',
 ];
 const dates = ['DATE', 'TIMESTAMP', 'TIMESTAMPTZ'];
+// The known differences: for each string, the target types for which the result differs from PostgreSQL's.
 const listed: Record<string, string[]> = {
   'Jan 5 2024': dates,
   '1-2-3': dates,
@@ -135,7 +136,7 @@ const listed: Record<string, string[]> = {
   '0x1F': ['REAL', 'DOUBLE PRECISION'],
 };
 
-test('texts are read as PostgreSQL reads them', { skip: missing, timeout: 300_000 }, async () => {
+test('casts from strings give the same results as in PostgreSQL', { skip: missing, timeout: 300_000 }, async () => {
   const pg = await postgres.connect();
   const clients = servers.map((s) => asSecond(s.root()));
   const quoted = (text: string) => `'${text.replace(/'/g, "''")}'`;
@@ -153,7 +154,7 @@ test('texts are read as PostgreSQL reads them', { skip: missing, timeout: 300_00
       const sql = `SELECT CAST(x AS ${type}) AS v FROM t WHERE id = ${i}`;
       const [theirs, ...mine] = await Promise.all([pg.query(sql), ...clients.map((c) => c.sql(sql, undefined, 'l'))]);
       mine.forEach((reply, k) => {
-        const bothFail = reply.status === 'error' && theirs.error !== undefined; // with which words is not compared
+        const bothFail = reply.status === 'error' && theirs.error !== undefined; // the messages are not compared
         const alike = bothFail || compare(reply, theirs, { strict: true, sorted: true, sql }).kind === 'same';
         if (alike === (listed[text] ?? []).includes(type)) {
           wrong.push(`${executors[k]}: ${quoted(text)}::${type}: ` +

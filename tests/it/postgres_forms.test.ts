@@ -1,4 +1,5 @@
-// Forms of queries that both executors have: each gives PostgreSQL's rows, and its names and types of columns.
+// Tests query forms that both executors support. Each must return the same rows, column names and column types as
+// PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Postgres } from './lib/pg.js';
@@ -85,7 +86,7 @@ const forms: Record<string, string[]> = {
   ],
 };
 
-describe('forms of queries', { skip: Postgres.missing() }, () => {
+describe('query forms match PostgreSQL', { skip: Postgres.missing() }, () => {
   let postgres: Postgres, servers: Server[], wires: Wire[];
   before(async () => {
     const start = (executor: string) => Server.start({ config: { 'execution.executor': executor } });

@@ -1,8 +1,12 @@
-// Answers that have to follow from each other, without a reference (but with the generator that the comparison with
-// PostgreSQL uses). TLP: a query's rows are those of WHERE p, of WHERE NOT p and of WHERE p IS NULL together; so are
-// its counts, sums, extremes and distinct values. NoREC: as many rows pass WHERE p, where indexes and rewriting may
-// help, as p is true for when it is only computed. Both executors. KL_IT_SEED repeats a run, KL_IT_SCALE says how
-// long it is.
+// Checks that related queries return consistent results on both executors. It needs no reference server, but uses the
+// same generator as the comparison with PostgreSQL.
+//
+// - TLP (ternary logic partitioning): a query's rows equal the combined rows of WHERE p, WHERE NOT p and WHERE p IS
+//   NULL. This also holds for counts, sums, minimums, maximums and distinct values.
+// - NoREC: the number of rows that pass WHERE p, which may use indexes and rewrites, equals the number of rows for
+//   which p is true when it is computed as an expression.
+//
+// KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, type Client } from './lib/http.js';
@@ -20,8 +24,8 @@ after(async () => {
   await Promise.all(servers.map((s) => s.stop()));
 });
 
-// What a run gave: its rows in an order of their own; undefined when it is an error, which parts may meet and the whole
-// not.
+// Runs a query and returns its rows as sorted JSON strings. Returns undefined if the query fails, because a predicate
+// can raise an error that the unfiltered query does not.
 async function rows(client: Client, sql: string): Promise<string[] | undefined> {
   const reply = await client.sql(forKalam(sql), undefined, 'l');
   return reply.status === 'success' ? reply.results[0].rows!.map((r) => JSON.stringify(r)).sort() : undefined;
@@ -74,7 +78,7 @@ function whole(answer: string[], merge: Check['merge']): string[] {
   return value === null ? [] : [String(value)];
 }
 
-test('TLP and NoREC', { timeout: 1_200_000 }, async () => {
+test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_200_000 }, async () => {
   const random = seeded('logic');
   const clients = servers.map((s) => asSecond(s.root()));
   await Promise.all(clients.map((c) => c.message('CREATE NAMESPACE l')));
@@ -108,7 +112,7 @@ test('TLP and NoREC', { timeout: 1_200_000 }, async () => {
             done += 1 / (2 * 8);
             const [all, ...parts] = answers as string[][];
             const [want, have] = [whole(all, check.merge), merged(parts, check.merge)];
-            // COUNT gives 0 where there is nothing, SUM gives NULL.
+            // Over no rows, COUNT returns 0 but SUM returns NULL.
             const zero = (v: string[]) => (v.length === 1 && v[0] === '0' ? [] : v);
             if (JSON.stringify(zero(want)) !== JSON.stringify(zero(have))) {
               wrong.push(

@@ -1,9 +1,10 @@
-// Every way to the rows gives PostgreSQL's answer. The statements of applications (lib/app/) run over tables with
-// random indexes and up to 3,000 rows: on a server that takes the cheapest way, and several times on one that takes any
-// (execution.random_ways). Between them rows change, move to files, and transactions begin and end. In some rounds
-// policies hide rows; in the others another user has rows in the same tables.
+// Checks that every access path returns the same result as PostgreSQL. Typical application statements (lib/app/) run on
+// tables with random indexes and up to 3,000 rows: once on a server that chooses the cheapest access path, and several
+// times on a server that chooses at random (execution.random_ways). Between queries, rows are changed and archived, and
+// transactions begin and end. In some rounds policies hide rows; in the others, another user has rows in the same
+// tables.
 //
-// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_ALL prints differences at once, with the
+// KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length. KL_IT_ALL prints each difference immediately, with the
 // tables and the plan.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -33,7 +34,7 @@ class Round {
   private readonly draw: Draw;
   private readonly added = new Map<Table, number>();
   private readonly guarded: boolean;
-  private pair!: Pair; // the server that takes the cheapest way, and PostgreSQL
+  private pair!: Pair; // connections to PostgreSQL and to the server that chooses the cheapest access path
   private anyWay!: Wire;
   private inTransaction = false;
 
@@ -96,7 +97,7 @@ class Round {
     this.wires.forEach((wire) => wire.close());
   }
 
-  /** Half of the time the next statements run while the rows move. */
+  /** Starts archiving a table. Half of the time it does not wait, so that the next statements run during the flush. */
   private async flush(): Promise<void> {
     const [table, wait] = [`${this.name}.${this.draw.table().name}`, this.r.chance(0.5)];
     for (const server of this.servers) {
@@ -110,7 +111,7 @@ class Round {
     return this.compare(drawWrite(this.draw, unused), 1);
   }
 
-  /** False when the round cannot go on. */
+  /** Compares the results of a query. Returns false if the round cannot continue. */
   private async read(s: Statement): Promise<boolean> {
     await (this.guarded ? this.everywhere('SET ROLE reader') : undefined);
     const goesOn = await this.compare(s, RANDOM_RUNS) || !this.inTransaction;
@@ -143,7 +144,7 @@ class Round {
   }
 }
 
-test('every way to the rows gives the same answer', { skip: Postgres.missing(), timeout: 300_000 + 500 * total },
+test('every access path returns the same result', { skip: Postgres.missing(), timeout: 300_000 + 500 * total },
   async () => {
     const random = seeded('ways', 2026);
     const [postgres, ...servers] = await Promise.all([Postgres.start(), ...[0, random.range(1, 2 ** 30)].map((ways) =>
@@ -154,7 +155,7 @@ test('every way to the rows gives the same answer', { skip: Postgres.missing(), 
       for (let i = 0; i * perRound < total; i++) {
         const round =
           new Round(`round${i}`, new Random(random.int(2 ** 31)), SIZES[i % SIZES.length], servers, postgres);
-        await round.run(perRound, i % 7 === 5 && !missing('prisma')); // which takes seconds to start
+        await round.run(perRound, i % 7 === 5 && !missing('prisma')); // Prisma takes seconds to start
       }
     } finally {
       await Promise.all([postgres.stop(), ...servers.map((s) => s.stop())]);

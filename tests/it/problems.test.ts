@@ -1,4 +1,4 @@
-// system.problems and the same in /metrics: what an operator has to hear of before a user does.
+// Tests system.problems and the matching metrics, which warn an operator about problems before they affect users.
 import assert from 'node:assert/strict';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,12 +26,12 @@ const only = async (problem: string): Promise<Row | undefined> =>
 const counted = async (problem: string) => (await scrape(server.url)).families
   .find(({ name }) => name === 'kalamdb_problems')!.samples.find(({ labels }) => labels.problem === problem)!.value;
 
-test('a server that is well has none', async () => {
+test('a healthy server reports no problems', async () => {
   assert.deepEqual(await problems(), []);
   assert.equal(await counted('group_unread'), 0);
 });
 
-test('messages that no worker takes, until they are done', async () => {
+test('unconsumed messages are reported until they are acknowledged', async () => {
   await root.all("INSERT INTO p.t VALUES (1); CONSUME FROM p.events GROUP 'mailer' FROM EARLIEST LIMIT 1");
   await root.ok("ACK p.events GROUP 'mailer' UPTO OFFSET 0");
   await root.ok('INSERT INTO p.t VALUES (2), (3), (4)');
@@ -47,7 +47,7 @@ test('messages that no worker takes, until they are done', async () => {
   assert.equal(await only('group_unread'), undefined);
 });
 
-test('a storage that is away, and the job that fails for it', async () => {
+test('an unreachable storage and the resulting job failure are reported', async () => {
   const attic = join(server.dir, 'attic');
   await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}';
     CREATE TABLE p.old (id INT PRIMARY KEY) WITH (STORAGE_ID = 'attic'); INSERT INTO p.old VALUES (1)`);
@@ -60,7 +60,7 @@ test('a storage that is away, and the job that fails for it', async () => {
   const first = await eventually(async () => (await only('job_failed')) ?? assert.fail('the flush has not failed'));
   assert.match(String(first.message), /^Job flush.* failed: ./);
   await root.ok('STORAGE FLUSH TABLE p.old');
-  await eventually(async () => { // The second failure replaces the first one, and keeps its time.
+  await eventually(async () => { // The second failure replaces the first one, but keeps its timestamp.
     const failures = (await problems()).filter(({ problem }) => problem === 'job_failed');
     assert.deepEqual(failures.map(({ subject, since }) => [subject === first.subject, since]), [[false, first.since]]);
   });
@@ -72,7 +72,7 @@ test('a storage that is away, and the job that fails for it', async () => {
   await eventually(async () => assert.equal(await only('job_failed'), undefined));
 });
 
-test('a schedule whose backup fails, with the reason', async () => {
+test('a failed scheduled backup is reported with its cause', async () => {
   const shelf = join(server.dir, 'shelf');
   mkdirSync(shelf);
   await root.ok(`CREATE BACKUP SCHEDULE nightly TO '${shelf}/x' EVERY '1 day'`);

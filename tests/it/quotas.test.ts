@@ -1,4 +1,4 @@
-// Storage quotas: every way to store data is counted and limited, deleting always works, and usage is durable.
+// Tests storage quotas: every kind of stored data is counted and limited, deletion always works, and usage is durable.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
@@ -17,7 +17,9 @@ const [QUOTA, password] = ['QUOTA_EXCEEDED', 'Long-Enough-7!'];
 const table = (name: string, options = "TYPE = 'USER'") =>
   `CREATE TABLE ${name} (id INT PRIMARY KEY, body TEXT) WITH (${options});`;
 const BOARD = `${table('board', "TYPE = 'SHARED'")} CREATE POLICY open ON board USING (true);`;
-/** A row of about `kb` thousand bytes. The limit of the users below is 100,000 bytes. */
+/**
+ * Returns an INSERT of one row of about `kb` thousand bytes. The users in these tests have a limit of 100,000 bytes.
+ */
 const insert = (into: string, id: number, kb: number) => `INSERT INTO ${into} VALUES (${id}, repeat('x', ${kb}000))`;
 
 const clock = movedClock();
@@ -46,7 +48,7 @@ async function runJob(sql: string): Promise<void> {
   assert.equal((await ended(root, jobOf(await root.message(sql))!)).status, 'completed');
 }
 
-test('only accounts that people create themselves have a default limit, which only administrators change', async () => {
+test('only self-registered accounts have a default limit, and only administrators can change it', async () => {
   const guest = await granted(server, 'anonymous');
   const client = clientOf(server, guest);
   assert.equal(await bytes(client, 'limit_bytes'), 64 << 20);
@@ -180,7 +182,7 @@ test('streams and files share the limit with rows', async () => {
   await streams.create('log', 'x'.repeat(40_000));
   await uploaded(eve, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
   await uploaded(eve, 'INSERT INTO gallery VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
-  for (const into of ['docs', 'gallery']) { // the key is taken, so the file is removed again
+  for (const into of ['docs', 'gallery']) { // the key already exists, so the uploaded file is removed
     const reply = await upload(eve, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(10_000, 1) });
     assert.match(reply.error!.message, /duplicate key/);
   }
@@ -193,7 +195,7 @@ test('streams and files share the limit with rows', async () => {
   await eve.ok(insert('notes', 1, 30));
 });
 
-test('usage follows DROP TABLE, a restore and an erasure', async () => {
+test('usage is updated by DROP TABLE, a restore and an erasure', async () => {
   const finn = await limited('finn');
   await root.all(`CREATE NAMESPACE app; ${table('app.a')} ${table('app.b')}`);
   await finn.all(`${insert('app.a', 1, 30)}; ${insert('app.b', 1, 40)}; ${insert('board', 2, 10)}`);

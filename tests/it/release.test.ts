@@ -1,4 +1,4 @@
-// A smoke test of the released server. All other tests run the server with fault injection, which links the same code.
+// Smoke test of the release binary. All other tests use the build with fault injection, which links the same code.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -18,6 +18,6 @@ test('the released server keeps rows across a crash, and ignores KALAMDB_FAULT',
   await server.stop();
 });
 
-test('the test server obeys KALAMDB_FAULT', async () => {
+test('the test server applies KALAMDB_FAULT', async () => {
   await assert.rejects(Server.start({ env: { KALAMDB_FAULT: 'store.commit:1!' } }), /fault point store\.commit:1/);
 });

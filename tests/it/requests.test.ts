@@ -1,4 +1,5 @@
-// system.requests: what was asked and how it ended, without anybody's values; who may see which; lines of the log.
+// Tests system.requests, which records each request and its outcome with all values redacted. Also covers who can see
+// which rows, and the request lines in the log.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
@@ -21,7 +22,7 @@ before(async () => {
 const newest = async (who: Client): Promise<Row> =>
   (await who.objects("SELECT * FROM system.requests WHERE sql NOT LIKE '%system.requests%' LIMIT 1"))[0]!;
 
-test('a failed statement is there with its reason, and without a value', async () => {
+test('a failed statement is recorded with its error and without its values', async () => {
   const cases: [sql: string, redacted: string, error: RegExp, params?: unknown[]][] = [
     ["INSERT INTO r.t VALUES (1, 'SECRET'), (1, 'SECRET')", 'INSERT INTO r.t VALUES (?, ?), (?, ?)', /./],
     ["SELECT 'SECRET'::int", 'SELECT ?::int', /invalid input syntax for type integer: "\.\.\."/],
@@ -45,7 +46,7 @@ test('a failed statement is there with its reason, and without a value', async (
   }
 });
 
-test('a wrong password is there, with the account that it was for', async () => {
+test('a login with a wrong password is recorded with its user name', async () => {
   const login = { user: 'alice', password: 'SECRET' };
   const reply = await fetch(`${server.url}/v1/api/auth/login`,
     { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(login) });
@@ -55,7 +56,7 @@ test('a wrong password is there, with the account that it was for', async () => 
   assert.doesNotMatch(JSON.stringify(row), /SECRET/);
 });
 
-test('a live query that is refused is there too', async () => {
+test('a rejected live query is recorded', async () => {
   const socket = await Socket.open(alice);
   socket.subscribe('s', "SELECT missing FROM r.t WHERE v = 'SECRET'", {});
   await socket.take(1, 's');
@@ -65,7 +66,7 @@ test('a live query that is refused is there too', async () => {
   await socket.close();
 });
 
-test('a worker that goes while it waits for messages has not failed', async () => {
+test('a consumer that disconnects while waiting for messages is not recorded as a failure', async () => {
   await root.message('CREATE TOPIC r.news');
   const refused = () => root.rows("SELECT metric_value FROM system.stats WHERE metric_name = 'http_4xx_total'");
   const before = await refused();
@@ -82,21 +83,21 @@ test('a worker that goes while it waits for messages has not failed', async () =
   assert.deepEqual(await root.rows("SELECT error FROM system.requests WHERE path LIKE '%/consume'"), []);
 });
 
-test('users see their own requests, administrators all', async () => {
+test('users see their own requests, and administrators see all', async () => {
   const bob = await server.createUser('bob', 'user');
   await bob.fail('SELECT bobs_own FROM r.t');
   assert.deepEqual(new Set((await alice.rows('SELECT user_id FROM system.requests')).flat()), new Set(['alice']));
   assert.ok((await root.rows("SELECT 1 FROM system.requests WHERE sql LIKE '%bobs_own%'")).length > 0);
 });
 
-test('quick requests do not push out those that failed', async () => {
+test('fast successful requests do not evict failed ones', async () => {
   await alice.fail('SELECT before_many FROM r.t');
   await Promise.all(Array.from({ length: 200 }, () => alice.rows('SELECT * FROM r.t WHERE id = 1')));
   const found = await root.rows("SELECT 1 FROM system.requests WHERE sql LIKE 'SELECT before_many%'");
   assert.equal(found.length, 1);
 });
 
-test('logging.requests makes a line of JSON of each that failed', async () => {
+test('logging.requests writes one JSON line for each failed request', async () => {
   const id = (await alice.sql("SELECT wrong FROM r.t WHERE v = 'SECRET'")).headers.get('x-request-id');
   const lines = readFileSync(server.logFile, 'utf8').split('\n').filter((line) => line.includes(id!));
   assert.equal(lines.length, 1);

@@ -1,4 +1,4 @@
-// RESTORE TABLE: one table, or one user's rows, out of a backup.
+// Tests RESTORE TABLE, which restores one table, or one user's rows of it, from a backup.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { check, ended, flush } from './lib/cold.js';
@@ -40,7 +40,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     for (const user of [ann, bob]) {
       await user.ok(`INSERT INTO c.notes SELECT i, '${user.user} ' || i, i, 'x', i FROM generate_series(1, 2500) g(i)`);
     }
-    await flush(root, 'c.notes'); // some rows are archived, of which one is replaced and one deleted
+    await flush(root, 'c.notes'); // archives the rows, of which one is then updated and one deleted
     await ann.ok("UPDATE c.notes SET body = 'changed' WHERE id = 7");
     await ann.ok('DELETE FROM c.notes WHERE id = 8');
     await ann.ok("INSERT INTO c.notes VALUES (9000, 'hot', 9000, 'x', 1)");
@@ -52,7 +52,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
   });
   const count = (client: Client, table = 'c.notes') => client.value(`SELECT count(*) FROM ${table}`);
 
-  test('one user in place, whose live query hears of it', async () => {
+  test("restores one user's rows in place and notifies the user's live query", async () => {
     await ann.ok('DELETE FROM c.notes WHERE id > 3');
     await ann.ok("INSERT INTO c.notes VALUES (10001, 'since', 1001, 'x', 1)");
     await bob.ok('DELETE FROM c.notes WHERE id > 100');
@@ -72,7 +72,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.equal(await count(bob), '100', 'others keep what they have');
   });
 
-  test('beside it, and a table that was dropped', async () => {
+  test('restores into a new table, and restores a dropped table', async () => {
     await run(root, "RESTORE TABLE c.notes FOR USER 'bob' FROM 'b/all' INTO c.notes_old");
     assert.deepEqual([await count(bob, 'c.notes_old'), await count(ann, 'c.notes_old')], ['2500', '0']);
     assert.deepEqual(await bob.rows("SELECT id FROM c.notes_old WHERE body = 'bob 77'"), [[77]]);
@@ -85,7 +85,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.equal(await count(root, 'c.items'), '3000');
   });
 
-  test('a SHARED table in place', async () => {
+  test('restores a SHARED table in place', async () => {
     await root.ok('DELETE FROM c.items WHERE id > 10');
     await root.ok("UPDATE c.items SET name = 'wrong' WHERE TRUE");
     await run(root, "RESTORE TABLE c.items FROM 'b/all'");
@@ -93,7 +93,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       [['3000', '4501500']]);
   });
 
-  test('with the columns that the table has now', async () => {
+  test('maps restored rows to the current columns of the table', async () => {
     await root.all(`ALTER TABLE c.notes DROP COLUMN gone; ALTER TABLE c.notes RENAME COLUMN body TO words;
       ALTER TABLE c.notes ADD COLUMN late INT DEFAULT 5; ALTER TABLE c.notes ALTER COLUMN n TYPE BIGINT`);
     await root.ok('CREATE INDEX notes_late ON c.notes (late)');
@@ -102,14 +102,14 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id, words, code, n, late FROM c.notes WHERE id = 7'),
       [[7, 'changed', 7, '7', 5]]);
     assert.equal(await ann.value('SELECT count(*) FROM c.notes WHERE late = 5'), '2500');
-    // made anew since: what has the same name
+    // If the table was dropped and recreated, columns are matched by name.
     await root.all(`DROP TABLE c.notes;
       CREATE TABLE c.notes (body TEXT, id BIGINT PRIMARY KEY, other TEXT DEFAULT 'd') WITH (TYPE = 'USER')`);
     await run(root, "RESTORE TABLE c.notes FOR USER 'ann' FROM 'b/all'");
     assert.deepEqual(await ann.rows('SELECT body, id, other FROM c.notes WHERE id = 7'), [['changed', '7', 'd']]);
   });
 
-  test('files come back with their rows', async () => {
+  test('restores files together with their rows', async () => {
     const create = "CREATE TABLE c.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')";
     const texts = async () => await Promise.all((await ann.rows('SELECT scan FROM c.docs ORDER BY id')).map(
       async ([scan]) => {
@@ -117,14 +117,14 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
         return await (await download(ann, ann.url, 'c.docs', { sub: ref.sub, at: storedName(ref) })).text();
       }));
     await root.ok(create);
-    for (const [i, text] of ['one', 'two', 'one'].entries()) { // the third shares its content with the first
+    for (const [i, text] of ['one', 'two', 'one'].entries()) { // the third file has the same content as the first
       await uploaded(ann, "INSERT INTO c.docs VALUES ($1, FILE('a'))", { a: new File([text], `${i}.txt`) }, [i]);
     }
     await run(root, "BACKUP DATABASE c TO 'b/docs'");
-    await ann.ok('DELETE FROM c.docs WHERE id > 0'); // they are kept for a while
+    await ann.ok('DELETE FROM c.docs WHERE id > 0'); // the files are retained for a while
     await run(root, "RESTORE TABLE c.docs FOR USER 'ann' FROM 'b/docs'");
     assert.deepEqual(await texts(), ['one', 'two', 'one']);
-    await root.ok('DROP TABLE c.docs'); // they are gone
+    await root.ok('DROP TABLE c.docs'); // this deletes the files
     await root.ok(create);
     await run(root, "RESTORE TABLE c.docs FOR USER 'ann' FROM 'b/docs'");
     await eventually(async () => assert.equal(await root.value(
@@ -134,7 +134,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.equal(await count(ann, 'c.docs_old'), '3');
   });
 
-  test('topics that feed on the table hear nothing', async () => {
+  test('publishes no messages to topics that have the table as a source', async () => {
     await root.all('CREATE TOPIC c.changes; ALTER TOPIC c.changes ADD SOURCE c.items ON INSERT');
     await root.ok("INSERT INTO c.items VALUES (5000, 'told')");
     await run(root, "RESTORE TABLE c.items FROM 'b/all'");
@@ -142,7 +142,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT messages FROM system.topics WHERE topic_id = 'c.changes'"), '2');
   });
 
-  test('who was erased does not come back', async () => {
+  test('does not restore an erased user', async () => {
     const gone = await server.createUser('gone');
     await root.ok("CREATE TABLE c.own (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     await gone.ok('INSERT INTO c.own VALUES (1)');
@@ -153,7 +153,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await failing(root, "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own'", /erased since the backup/);
   });
 
-  test('what is refused', async () => {
+  test('rejects invalid restores', async () => {
     for (const [sql, why] of [
       ["RESTORE TABLE c.own FROM 'b/own'", /say whose rows/],
       ["RESTORE TABLE c.items FOR USER 'ann' FROM 'b/all'", /SHARED table/],
@@ -170,7 +170,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await failing(root, "RESTORE TABLE c.own FOR USER 'bob' FROM 'b/own'", /no rows of user 'bob'/);
   });
 
-  test('a server that is killed in the middle restores all or nothing, once', async () => {
+  test('a restore that is interrupted by a crash is atomic and runs exactly once', async () => {
     const random = seeded('restore table kill');
     const restore = "RESTORE TABLE c.items FROM 'b/all'";
     const from = performance.now();
@@ -179,7 +179,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     for (let i = 0; i < scaled(3); i++) {
       await root.ok('DELETE FROM c.items WHERE id > 1');
       const id = jobOf(await root.message(restore));
-      await sleep(random.int(takes)); // any moment of it
+      await sleep(random.int(takes)); // kills the server at a random point of the restore
       await server.kill();
       await server.start();
       assert.ok(['1', '3000'].includes(String(await count(root, 'c.items'))));

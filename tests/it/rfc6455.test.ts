@@ -1,4 +1,5 @@
-// RFC 6455 from a client's side, section by section, over TCP: what a server must take, must refuse and must send.
+// Tests conformance to RFC 6455, section by section, with a raw TCP client: the frames that the server must accept,
+// reject and send.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, before, describe, test } from 'node:test';
@@ -15,8 +16,7 @@ const subscribe = (id: string) => JSON.stringify({ type: 'subscribe', subscripti
 let server: Server;
 let user: Client;
 before(async () => {
-  // A build with fault points leaves these connections with h2o, as it would those with TLS: from outside that is the
-  // same.
+  // The fault point leaves these connections with h2o, as for TLS connections. Clients must see the same behavior.
   server = await Server.start(
     { config: { 'security.max_ws_message_size': limit }, env: { KALAMDB_FAULT: 'net.take_over:1+' } });
   await server.root().all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
@@ -29,7 +29,7 @@ after(async () => {
 const open = () => Raw.signedIn(server.port, user.token, '/v1/ws?compress=false');
 const acknowledged = (raw: Raw, id: string) =>
   raw.message((m) => m.type === 'subscription_ack' && m.subscription_id === id);
-// Each on a connection of its own: the server fails it with this code, and the connection ends.
+// Sends each list of frames on its own connection, and asserts that the server closes the connection with `code`.
 async function fails(code: number, ...sent: Buffer[][]): Promise<void> {
   for (const frames of sent) {
     const raw = await open();
@@ -38,9 +38,9 @@ async function fails(code: number, ...sent: Buffer[][]): Promise<void> {
   }
 }
 
-// The client's kernel keeps the second part back until the first is acknowledged, which the server's may put off for 40
-// ms.
-test('a frame that comes in two parts is answered at once', async () => {
+// The client's kernel holds back the second part until the first is acknowledged (Nagle's algorithm), and the server's
+// kernel may delay that acknowledgment by 40 ms.
+test('a frame that arrives in two parts is answered without delay', async () => {
   const raw = await open();
   const took: number[] = [];
   raw.tcp.setNoDelay(false);
@@ -58,7 +58,7 @@ test('a frame that comes in two parts is answered at once', async () => {
 });
 
 describe('4: opening handshake', () => {
-  test('the example of section 1.3', async () => {
+  test('accepts the example of section 1.3', async () => {
     const raw = await Raw.open(server.port, { 'Sec-WebSocket-Key': 'dGhlIHNhbXBsZSBub25jZQ==' });
     assert.equal(raw.status, 101);
     assert.equal(raw.header('sec-websocket-accept'), 's3pPLMBiTxaQ9kYGzzhZRbK+xOo=');
@@ -66,7 +66,7 @@ describe('4: opening handshake', () => {
     assert.match(raw.header('connection') ?? '', /^upgrade$/i);
     raw.end();
   });
-  test('case and lists', async () => {
+  test('headers are case-insensitive and may contain lists', async () => {
     for (const headers of [{ Upgrade: 'WebSocket' }, { Connection: 'keep-alive, uPGRADE' },
       { Upgrade: 'foo/1, WEBSOCKET' }, { Upgrade: undefined, 'upGRADE': 'websocket' }]) {
       const raw = await Raw.open(server.port, headers as Headers);
@@ -74,7 +74,7 @@ describe('4: opening handshake', () => {
       raw.end();
     }
   });
-  test('what is offered and not known is not taken', async () => {
+  test('unknown extensions and subprotocols are not selected', async () => {
     const raw = await Raw.open(server.port, {
       'Sec-WebSocket-Extensions': 'permessage-deflate; client_max_window_bits',
       'Sec-WebSocket-Protocol': 'chat, superchat'
@@ -84,7 +84,7 @@ describe('4: opening handshake', () => {
     assert.equal(raw.header('sec-websocket-protocol'), undefined);
     raw.end();
   });
-  test('refused', async () => {
+  test('invalid handshakes are rejected', async () => {
     const key = 'dGhlIHNhbXBsZSBub25jZQ==';
     const wrong: Headers[] = [
       { Host: undefined },
@@ -113,7 +113,7 @@ describe('4: opening handshake', () => {
       raw.end();
     }
   });
-  test('another version: told which one is known', async () => {
+  test('an unsupported version gets a response with the supported one', async () => {
     for (const version of ['8', '12', '14', '013', '13, 8']) {
       const raw = await Raw.open(server.port, { 'Sec-WebSocket-Version': version });
       assert.equal(raw.status, 426, version);
@@ -122,7 +122,7 @@ describe('4: opening handshake', () => {
       raw.end();
     }
   });
-  test('frames right behind it, and one byte at a time', async () => {
+  test('accepts frames directly after the handshake, and one byte at a time', async () => {
     const raw = await Raw.request(server.port, upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` }),
       Buffer.concat([encode(text, subscribe('early')), encode(ping, 'early')]));
     await acknowledged(raw, 'early');
@@ -145,29 +145,29 @@ describe('4: opening handshake', () => {
 });
 
 describe('5: framing', () => {
-  test('5.1: a client masks', async () => {
+  test('5.1: unmasked client frames are rejected', async () => {
     await fails(1002, [encode(text, subscribe('x'), { mask: false })], [encode(ping, '', { mask: false })],
       [encode(close, closePayload(1000), { mask: false })]);
   });
-  test('5.2: reserved bits', async () => {
+  test('5.2: frames with reserved bits are rejected', async () => {
     await fails(1002, ...[1, 2, 4, 7].flatMap((rsv) => [[encode(text, '{}', { rsv })], [encode(ping, '', { rsv })]]));
   });
-  test('5.2: reserved opcodes', async () => {
+  test('5.2: reserved opcodes are rejected', async () => {
     await fails(1002, ...[3, 4, 5, 6, 7, 11, 12, 13, 14, 15].map((reserved) => [encode(reserved, 'x')]));
   });
-  test('5.2: a length in its shortest form', async () => {
+  test('5.2: a length must use its shortest encoding', async () => {
     await fails(1002, [encode(text, '{}', { lengthBytes: 2 })], [encode(text, '{}', { lengthBytes: 8 })],
       [encode(text, ' '.repeat(125), { lengthBytes: 2 })], [encode(text, ' '.repeat(65535), { lengthBytes: 8 })],
       [Buffer.from('81ff800000000000000000000000', 'hex')]);
   });
-  test('5.2: lengths around each form, both ways', async () => {
+  test('5.2: lengths at the boundaries of each encoding work in both directions', async () => {
     const raw = await open();
     for (const length of [124, 125, 126, 127, 65534, 65535, 65536, 65537, limit]) {
       const message = subscribe(`l${length}`).padEnd(length);
       raw.send(text, message);
       await acknowledged(raw, `l${length}`);
     }
-    // What the server sends grows by what the row holds.
+    // The length of the server's frame grows with the length of the row's value.
     const event = async (v: string) => {
       raw.frames.length = 0;
       await user.ok('INSERT INTO r.t VALUES (1, $1)', [v]);
@@ -186,7 +186,7 @@ describe('5: framing', () => {
     }
     raw.end();
   });
-  test('5.2: over the limit: told or failed with 1009, and never taken', async () => {
+  test('5.2: a message over the size limit gets an error or close code 1009, and is not processed', async () => {
     const raw = await open();
     raw.send(text, subscribe('big').padEnd(limit + 1));
     assert.equal((await raw.message((m) => m.type === 'error')).code, 'MESSAGE_TOO_LARGE');
@@ -199,7 +199,7 @@ describe('5: framing', () => {
     raw.end();
     await fails(1009, [encode(text, '', { length: 2 ** 40 })], [encode(binary, '', { length: 2 ** 62 })]);
   });
-  test('5.4: fragments, empty ones among them', async () => {
+  test('5.4: fragments are reassembled, including empty ones', async () => {
     const raw = await open();
     const message = Buffer.from(subscribe('parts-\u00e4\u20ac\u{10ffff}'));
     raw.send(text, '', { fin: false });
@@ -211,13 +211,13 @@ describe('5: framing', () => {
     await acknowledged(raw, 'parts-\u00e4\u20ac\u{10ffff}');
     raw.end();
   });
-  test('5.4: nothing to continue, or a message inside a message', async () => {
+  test('5.4: stray continuation frames and nested messages are rejected', async () => {
     await fails(1002, [encode(cont, 'x')], [encode(cont, 'x', { fin: false })],
       [encode(text, '{', { fin: false }), encode(text, '}')],
       [encode(binary, '{', { fin: false }), encode(binary, '}', { fin: false })],
       [encode(text, '{}'), encode(cont, '')]);
   });
-  test('5.5: control frames are short and whole', async () => {
+  test('5.5: control frames must be short and unfragmented', async () => {
     await fails(1002,
       ...[close, ping, pong].flatMap((control) => [[encode(control, closePayload(1000, 'x'.repeat(124)))],
         [encode(control, closePayload(1000), { fin: false })],
@@ -235,7 +235,7 @@ describe('5: framing', () => {
     assert.deepEqual(raw.frames.filter((f) => f.op === pong).map((f) => f.payload), payloads);
     raw.end();
   });
-  test('many frames in one packet', async () => {
+  test('many frames in one packet are all processed', async () => {
     const raw = await open();
     const marks = Array.from({ length: 300 }, (_, i) => `p${i}`);
     raw.write(Buffer.concat([...marks.map((m) => encode(ping, m)), encode(text, subscribe('last'))]));
@@ -245,7 +245,7 @@ describe('5: framing', () => {
   });
 });
 
-test('who reads late gets every frame whole, pongs among them', async () => {
+test('a slow reader receives every frame intact, including pongs', async () => {
   const raw = await open();
   raw.send(text, subscribe('late'));
   await acknowledged(raw, 'late');
@@ -275,7 +275,7 @@ test('who reads late gets every frame whole, pongs among them', async () => {
 });
 
 describe('7: closing', () => {
-  test('answered, in whatever order, then the connection ends', async () => {
+  test('a close frame is answered, and then the connection closes', async () => {
     for (const payload of [Buffer.alloc(0), closePayload(1000), closePayload(1000, 'bye \u20ac'),
       closePayload(1001, 'x'.repeat(123))]) {
       const raw = await open();
@@ -284,14 +284,14 @@ describe('7: closing', () => {
       await eventually(() => assert.ok(raw.ended, 'the connection ends'));
     }
   });
-  test('in the middle of a message', async () => {
+  test('a close frame is accepted in the middle of a message', async () => {
     const raw = await open();
     raw.send(text, subscribe('half').slice(0, 20), { fin: false });
     raw.send(close, closePayload(1000));
     assert.equal((await raw.closeFrame()).code, 1000);
     await eventually(() => assert.ok(raw.ended, 'the connection ends'));
   });
-  test('7.4: codes that may be sent', async () => {
+  test('7.4: valid close codes are echoed', async () => {
     for (const code of [
       1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 3000, 3999, 4000, 4999
     ]) {
@@ -301,16 +301,16 @@ describe('7: closing', () => {
       await eventually(() => assert.ok(raw.ended, 'the connection ends'));
     }
   });
-  test('7.4: codes that may not', async () => {
+  test('7.4: invalid close codes are rejected', async () => {
     await fails(1002, [encode(close, Buffer.from([3]))],
       ...[0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535].map(
         (code) => [encode(close, closePayload(code))]));
   });
-  test('a reason is text', async () => {
+  test('a close reason must be valid UTF-8', async () => {
     await fails(1007, [encode(close, closePayload(1000, Buffer.from('ff', 'hex')))],
       [encode(close, closePayload(1000, Buffer.from('e282', 'hex')))]);
   });
-  test('nothing that follows a close frame counts', async () => {
+  test('frames after a close frame are ignored', async () => {
     const raw = await open();
     raw.write(Buffer.concat([
       encode(close, closePayload(1000)), encode(text, subscribe('late')), encode(ping, 'late'), Buffer.from('rubbish')
@@ -324,25 +324,25 @@ describe('7: closing', () => {
     await eventually(() => assert.ok(broken.ended));
     assert.ok(!broken.messages().some((m) => m.type === 'subscription_ack'));
   });
-  test('the server begins: it waits for the answer, and takes nothing else', async () => {
+  test('after sending a close frame, the server waits for the reply and ignores other frames', async () => {
     const raw = await open();
     raw.send(text, 'no JSON');
     assert.equal((await raw.closeFrame()).code, 1011);
     raw.send(text, subscribe('late'));
     raw.send(ping, 'late');
-    await sleep(300); // what must not happen would happen at once
+    await sleep(300); // an incorrect close would happen within this time
     assert.equal(raw.ended, false, 'it waits');
     raw.send(close, closePayload(1011));
     await eventually(() => assert.ok(raw.ended, 'the connection ends'));
     assert.equal(raw.frames[raw.frames.length - 1].op, close);
   });
-  test('the server begins: who does not answer is cut off', async () => {
+  test("a client that does not reply to the server's close frame is disconnected", async () => {
     const raw = await open();
     raw.send(text, 'no JSON');
     await raw.frame(close);
     await eventually(() => assert.ok(raw.ended, 'the connection ends'), 10_000);
   });
-  test('a client that only hangs up', async () => {
+  test('a client that disconnects without a close frame loses its subscriptions', async () => {
     const raws = await Promise.all(Array.from({ length: 20 }, open));
     await Promise.all(raws.map((r) => (r.send(text, subscribe('gone')), acknowledged(r, 'gone'))));
     raws.forEach((r, i) => (i % 3 === 0 ? r.tcp.resetAndDestroy() : i % 3 === 1 ? r.tcp.end() : r.end()));
@@ -357,11 +357,11 @@ describe('8: text is UTF-8', () => {
   const overlong = ['c080', 'c1bf', 'e08080', 'e09fbf', 'f0808080', 'f08fbfbf'];
   const never =
     ['80', 'bf', 'c3', 'ff', 'fe', 'f5808080', 'f8888080', 'eda080', 'edbfbf', 'f4908080', 'e28228', 'c328'];
-  test('in whole messages', async () => {
+  test('invalid UTF-8 in an unfragmented message is rejected', async () => {
     await fails(1007, ...[...overlong, ...never].map((hex) => [encode(text, Buffer.from(`7b22${hex}227d`, 'hex'))]),
       [encode(text, Buffer.from('e282', 'hex'))]);
   });
-  test('across fragments', async () => {
+  test('UTF-8 is validated across fragments', async () => {
     await fails(1007,
       [encode(text, Buffer.from('e2', 'hex'), { fin: false }), encode(cont, Buffer.from('8228', 'hex'))],
       [encode(text, Buffer.from('e282', 'hex'), { fin: false }), encode(cont, '')]);
@@ -378,13 +378,13 @@ describe('8: text is UTF-8', () => {
       }
     }
   });
-  test('as soon as it can be told', async () => {
+  test('invalid UTF-8 is rejected before the message is complete', async () => {
     for (const hex of ['c0', 'ff', 'eda0', 'e09f', 'f490', 'f08f', 'e28228']) {
       await fails(1007, [encode(text, Buffer.from(hex, 'hex'), { fin: false })],
         [encode(text, Buffer.from(hex, 'hex'), { length: 50 })]);
     }
   });
-  test('binary messages hold anything', async () => {
+  test('binary messages are not validated as UTF-8', async () => {
     const raw = await open();
     raw.send(binary, Buffer.from('ff', 'hex'));
     assert.equal((await raw.message((m) => m.type === 'error')).code, 'UNSUPPORTED_DATA');
@@ -393,7 +393,7 @@ describe('8: text is UTF-8', () => {
   });
 });
 
-test('a client library agrees', async () => {
+test('a standard client library can subscribe and close cleanly', async () => {
   const socket = await Socket.open(user);
   socket.subscribe('s', 'SELECT * FROM r.t', {});
   await socket.take(2, 's');

@@ -1,5 +1,6 @@
-// No cliffs: statements of applications (lib/app/) look at no more than 4 times the rows that PostgreSQL looks at, and
-// 1,000. No busy machine blurs that. The seeds are fixed; `make bench NAME=queries` draws new ones, and times them too.
+// Checks for performance cliffs: typical application statements (lib/app/) may read at most 4 times as many rows as
+// PostgreSQL does, plus 1,000. Unlike timings, row counts do not depend on the machine's load. The seeds are fixed;
+// `make bench NAME=queries` uses new ones and also measures time.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Draw, withLiterals } from './lib/app/draw.js';
@@ -16,7 +17,7 @@ const skip = Postgres.missing();
 const ROWS = 6000;
 const OF_EACH_KIND = 2;
 
-// Each kind has a seed of its own, so that a new kind changes no statement of the others.
+// Derives a separate seed for each kind of statement, so that adding a kind does not change the other statements.
 const hashOf = (kind: string, seed: number) => [...kind].reduce((sum, c) => (sum * 31 + c.charCodeAt(0)) | 0, seed);
 
 let beside: Beside;
@@ -24,7 +25,7 @@ before(async () => (beside = skip ? beside : await Beside.start()));
 after(() => beside?.stop());
 
 for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
-  test(`${state} rows: about as few are looked at as in PostgreSQL`, { skip }, async () => {
+  test(`queries on ${state} rows read about as few rows as in PostgreSQL`, { skip }, async () => {
     const [schema, pair] = [drawSchema(seed, ROWS), await beside.connect(state)];
     await load(pair, schema, (t) => (t === schema.people ? 'SHARED' : 'USER'));
     if (state === 'archived') {
@@ -36,7 +37,7 @@ for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
       const draw = new Draw(new Random(hashOf(kind, seed)), schema);
       for (let i = 0; i < OF_EACH_KIND; i++) {
         const s = await kinds[kind](draw);
-        await eventually(async () => { // indexes come into memory beside the statements that use them
+        await eventually(async () => { // Retry, because indexes are loaded into memory in the background.
           await answer(pair.here, s, i === 0);
           const [ours, theirs] = await work(pair, s, i === 0);
           assert.ok(!isCliff(ours, theirs),

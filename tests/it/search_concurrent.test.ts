@@ -1,7 +1,7 @@
-// Searches while everything happens at once: several writers, each with rows and words of its own, and meanwhile
-// flushes, compactions, indexes that come and go, columns that change, kills. What a writer has written it finds by
-// word and by meaning right away, what it has deleted never again, and nobody finds what was rolled back.
-// KL_IT_SEED repeats the choices, not how they meet.
+// Tests text and vector search under concurrent activity. Several writers each work on their own rows and words, while
+// the test flushes and compacts tables, recreates indexes, changes columns and kills the server. A writer must
+// immediately find its rows by word and by vector, and must never find rows that were deleted or rolled back.
+// KL_IT_SEED repeats the random choices, but not their interleaving.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { compact, flush } from './lib/cold.js';
@@ -18,7 +18,7 @@ interface Row {
 const vector = (of: Random) => Array.from({ length: dim }, () => Number((of.next() - 0.5).toFixed(4)));
 
 let server: Server;
-let away: Promise<void> | undefined; // until the server is back
+let away: Promise<void> | undefined; // set during a restart; resolves when the server is up again
 before(async () => {
   server = await Server.start();
   await server.root().all(`CREATE NAMESPACE c;
@@ -29,13 +29,13 @@ after(() => server.stop());
 
 const wasAway = (e: unknown) => away !== undefined || isNetworkError(e) || /40001/.test(String(e));
 
-// One of those who write into a table. Its ids, words and vectors are its own.
+// A client that writes to a table and checks the search results. Its ids, words and vectors are its own.
 class Writer {
   private readonly random = new Random(r.int(2 ** 31));
   private readonly rows = new Map<number, Row>();
   private next: number;
   checks = 0;
-  private misses = 0; // a vector index may miss one now and then
+  private misses = 0; // a vector index is approximate and may occasionally miss a row
   constructor(
     private readonly who: Client,
     private readonly table: string,
@@ -55,7 +55,7 @@ class Writer {
     return `INSERT INTO ${this.table} (id, body, e) VALUES ${values}`;
   }
 
-  // A request, the rows that it names, and all rows once it is done.
+  // Returns a random write, the ids that it touches, and all rows that the writer has afterward.
   private change(): { sql: string; touched: number[]; rows: Map<number, Row> } {
     const dice = this.random.next();
     const rows = new Map(this.rows);
@@ -93,7 +93,7 @@ class Writer {
     }
     await this.check(this.random.pick(touched));
   }
-  // Whether a request without an answer was carried out: all of it, or nothing.
+  // Returns true if a request that got no response was applied. Asserts that it was applied completely or not at all.
   private async happened(touched: number[], rows: Map<number, Row>): Promise<boolean> {
     const found = await this.ask(`SELECT id, body FROM ${this.table} WHERE id IN (${touched}) ORDER BY id`);
     const texts = (of: Map<number, Row>) => touched.filter((id) => of.has(id)).sort((a, b) => a - b)
@@ -103,7 +103,7 @@ class Writer {
     assert.ok(there === before || there === after, `${there} is neither ${before} nor ${after}`);
     return there === after;
   }
-  // Again when the server was away meanwhile.
+  // Runs a query, and retries it if it fails because of a restart.
   private async ask(sql: string, params?: unknown[]): Promise<unknown[][]> {
     for (;;) {
       await away;
@@ -162,12 +162,12 @@ async function disturb(name: string): Promise<void> {
   ])();
 }
 
-test('who writes finds it at once, whatever else happens', async () => {
+test('writes are searchable immediately, despite concurrent maintenance and restarts', async () => {
   const root = server.root();
   const users = [await server.createUser('ann'), await server.createUser('bob')];
   const writers = [root, root, root, ...users].map((who, i) =>
     new Writer(who, who === root ? 'c.shared' : 'c.own', i + 1));
-  for (const who of [root, ...users]) { // enough for a vector index to have work
+  for (const who of [root, ...users]) { // enough rows for the vector index to be used
     const rows = Array.from({ length: 4500 }, (_, i) => `(${i}, 'an everyday thing', '[${vector(r)}]')`);
     await who.ok(`INSERT INTO ${who === root ? 'c.shared' : 'c.own'} VALUES ${rows}`);
   }

@@ -1,4 +1,4 @@
-// The server as a program: its command line, configuration, data directory and signals.
+// Tests the server process: its command line, configuration, data directory and signals.
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
@@ -30,7 +30,7 @@ describe('command line', () => {
     assert.equal(version.status, 0);
     assert.match(version.out, /\d+\.\d+\.\d+/);
   });
-  test('wrong usage', () => {
+  test('invalid arguments give a short error message', () => {
     for (const args of [['--wibble'], ['--listen'], ['--listen', 'nonsense'], ['--listen', '127.0.0.1:99999'],
       ['extra'], ['--data', ''], ['--data', 'a', '--data', 'b']]) {
       const r = run(args);
@@ -42,7 +42,7 @@ describe('command line', () => {
 });
 
 describe('configuration', () => {
-  test('what is wrong is named', () => {
+  test('an error names the invalid setting', () => {
     const cases: [Config | string, RegExp, Record<string, string>?][] = [
       [{ 'server.wibble': 1 }, /server\.wibble/],
       [{ 'wibble.x': 1 }, /wibble/],
@@ -70,7 +70,7 @@ describe('configuration', () => {
     assert.equal(missing.status, 1);
     assert.match(missing.err, /nonexistent/);
   });
-  test('beyond loopback with no secret that others know', () => {
+  test('a non-loopback address cannot be used with a short or well-known secret', () => {
     for (const secret of ['short', 'CHANGE_ME_IN_PRODUCTION',
       'your-secret-key-at-least-32-chars-change-me-in-production',
       'kalamdb-dev-secret-key-change-in-production']) {
@@ -80,7 +80,7 @@ describe('configuration', () => {
       assert.ok(!r.err.includes(secret) || secret === 'short', 'not shown');
     }
   });
-  test('a key of the reference without a meaning here is a warning', async () => {
+  test('a key that is accepted only for compatibility produces a warning', async () => {
     const s = await Server.start({ config: { 'server.api_version': 'v1', 'jobs.wal_cleanup_interval_seconds': 3 } });
     await s.stop();
     assert.match(s.log(), /server\.api_version/);
@@ -97,14 +97,14 @@ describe('configuration', () => {
     child.kill('SIGTERM');
     assert.equal(await new Promise((done) => child.once('exit', done)), 0);
   });
-  test('environment over file', async () => {
+  test('environment variables override the file', async () => {
     const s = await Server.start({ config: { 'logging.level': 'error' }, env: { KALAMDB_LOG_LEVEL: 'info' } });
     assert.deepEqual(await s.root().rows("SELECT value FROM system.settings WHERE name = 'logging.level'"), [['info']]);
     await s.stop();
   });
 });
 
-describe('life', () => {
+describe('lifecycle', () => {
   test('two servers never share a data directory or an address', async () => {
     const s = await Server.start();
     const r = run(['--data', s.dataDir, '--listen', '127.0.0.1:0']);
@@ -117,7 +117,7 @@ describe('life', () => {
     assert.ok(existsSync(s.tokenFile), 'the refused server did not take the token file away');
     await s.stop();
   });
-  test('the token file is private, new, and gone at the end', async () => {
+  test('the token file is private, is regenerated at startup, and is removed at shutdown', async () => {
     const s = await Server.start();
     assert.equal(statSync(s.tokenFile).mode & 0o777, 0o600);
     const token = readFileSync(s.tokenFile, 'utf8');
@@ -128,7 +128,7 @@ describe('life', () => {
     assert.notEqual(readFileSync(s.tokenFile, 'utf8'), token);
     await s.stop();
   });
-  test('SIGTERM and SIGINT under load lose nothing', { timeout: 60_000 }, async () => {
+  test('SIGTERM and SIGINT under load lose no acknowledged writes', { timeout: 60_000 }, async () => {
     for (const signal of ['SIGTERM', 'SIGINT'] as const) {
       const s = await Server.start();
       const root = s.root();
@@ -166,7 +166,7 @@ describe('life', () => {
       await s.stop();
     }
   });
-  test('SIGHUP reopens the log and reads the configuration again; SIGQUIT stops; others do nothing', async () => {
+  test('SIGHUP reopens the log and reloads the configuration, SIGQUIT stops, and SIGUSR1/2 are ignored', async () => {
     const dir = makeTempDir();
     const log = join(dir, 'logs', 'server.log');
     const config = join(dir, 'server.toml');
@@ -190,13 +190,13 @@ describe('life', () => {
     process.kill(s.pid, 'SIGQUIT');
     assert.deepEqual(await s.wait(), { code: 0, signal: null });
   });
-  test('idle memory and processor time are small', async () => {
+  test('an idle server uses little memory and CPU time', async () => {
     const s = await Server.start();
     await s.root().ok('SELECT 1');
     const status = readFileSync(`/proc/${s.pid}/status`, 'utf8');
-    const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // without the pages of programs and libraries
+    const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // excludes the pages of the executable and its libraries
     const before = s.cpuMs();
-    await sleep(2000); // what is measured
+    await sleep(2000); // the measurement interval
     const usedMs = s.cpuMs() - before;
     assert.ok(usedMs <= 20, `${usedMs} ms of processor time in two idle seconds`);
     if (!/asan|tsan|debug/.test(serverBinary)) {
@@ -204,7 +204,7 @@ describe('life', () => {
     }
     await s.stop();
   });
-  test('damaged data is refused with a message', async () => {
+  test('a corrupt data directory is rejected with a message', async () => {
     const s = await Server.start();
     await s.root().all("CREATE NAMESPACE d; CREATE TABLE d.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER'); " +
       "INSERT INTO d.t VALUES (1)");
@@ -214,18 +214,18 @@ describe('life', () => {
     assert.equal(r.status, 1);
     assert.match(r.err, new RegExp(s.dataDir));
   });
-  test('a data directory that cannot be made or written', () => {
+  test('a data directory that cannot be created is rejected', () => {
     const r = run(['--data', '/proc/nope', '--listen', '127.0.0.1:0']);
     assert.equal(r.status, 1);
   });
-  test('--check of a place without a database makes none', () => {
+  test('--check does not create a missing data directory', () => {
     const dir = join(makeTempDir(), 'none');
     const r = run(['--check', '--data', dir]);
     assert.equal(r.status, 1);
     assert.match(r.err, /no database in .*none/);
     assert.ok(!existsSync(dir));
   });
-  test('a data directory that is a file', () => {
+  test('a data directory that is a file is rejected', () => {
     const dir = makeTempDir();
     writeFileSync(join(dir, 'file'), 'x');
     const r = run(['--data', join(dir, 'file'), '--listen', '127.0.0.1:0'], {}, dir);

@@ -1,5 +1,5 @@
-// Who is at the other end of a WebSocket that stays open: tokens that expire, are renewed or revoked, users who change,
-// peers that are gone.
+// Tests the authentication of long-lived WebSocket connections: tokens that expire, are renewed or are revoked, users
+// that are changed or dropped, and unresponsive peers.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { after, before, test } from 'node:test';
@@ -34,7 +34,7 @@ after(async () => {
   await server.stop();
 });
 
-// A token as the server makes them, that lives for some seconds.
+// Returns a token like those that the server issues, which expires after `seconds`.
 function token(user: string, seconds: number, more: Record<string, unknown> = {}): string {
   const now = Math.floor(Date.now() / 1000) + aheadSeconds;
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
@@ -42,7 +42,7 @@ function token(user: string, seconds: number, more: Record<string, unknown> = {}
     part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role: 'user', token_type: 'access', ...more });
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
-// Answers pings, so that only what a test is about ends the connection.
+// Opens an authenticated connection that keeps sending pongs, so that the heartbeat timeout does not close it.
 async function open(bearer: string): Promise<Raw> {
   const raw = await Raw.signedIn(server.port, bearer);
   const alive = setInterval(() => (raw.ended ? clearInterval(alive) : raw.send(op.pong, '')), 500);
@@ -68,7 +68,7 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
   }, 5000);
 }
 
-test('an expired token ends the connection and says so', async () => {
+test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
   const client = await server.createUser('ella');
   const raw = await open(token('ella', 60));
   await works(raw, client);
@@ -80,7 +80,7 @@ test('an expired token ends the connection and says so', async () => {
   await late.closes([1008]);
 });
 
-test('little is taken before a login, and all after it', async () => {
+test('large messages are rejected before authentication and accepted after it', async () => {
   const raw = await Raw.open(server.port);
   raw.json({ type: 'authenticate', method: 'jwt', token: 'x'.repeat(20_000) });
   await raw.message((m) => m.code === 'MESSAGE_TOO_LARGE');
@@ -90,7 +90,7 @@ test('little is taken before a login, and all after it', async () => {
   raw.end();
 });
 
-test('a newer token of the same user prolongs the session', async () => {
+test('a newer token of the same user extends the session', async () => {
   const client = await server.createUser('nora');
   const raw = await open(token('nora', 60));
   raw.json({ type: 'subscribe', subscription: { id: 'kept', sql: 'SELECT * FROM s.t' } });
@@ -104,7 +104,7 @@ test('a newer token of the same user prolongs the session', async () => {
   raw.end();
 });
 
-test('no other token does: of another user, expired, for refreshing, forged', async () => {
+test('a session cannot be extended with an expired, forged or refresh token, or that of another user', async () => {
   await server.createUser('olga');
   await server.createUser('otto');
   const good = token('olga', 3600);
@@ -117,7 +117,7 @@ test('no other token does: of another user, expired, for refreshing, forged', as
   }
 });
 
-test('a changed role: the old token is worth nothing, a new one goes on', async () => {
+test('a role change invalidates the old token, and a new token continues the session', async () => {
   const client = await server.createUser('rosa');
   const raw = await open(client.token);
   const idle = await open(client.token);
@@ -141,7 +141,7 @@ test('a changed role: the old token is worth nothing, a new one goes on', async 
   raw.end();
 });
 
-test('a new token right after the change, before anybody has looked', async () => {
+test('a new token is accepted right after a role change, before the periodic session check', async () => {
   const client = await server.createUser('rita');
   for (const role of ['service', 'user', 'service']) {
     const raw = await open((await server.login('rita')).token);
@@ -149,14 +149,14 @@ test('a new token right after the change, before anybody has looked', async () =
     const now = await server.login('rita');
     assert.equal((await authenticate(raw, now.token)).role, role);
     await works(raw, now);
-    await sleep(1200); // sessions are looked through every second
+    await sleep(1200); // the server checks sessions every second
     assert.ok(isOpen(raw));
     raw.end();
   }
   assert.equal((await client.sql('SELECT 1')).http, 401);
 });
 
-test('a changed password counts like a changed role', async () => {
+test('a password change requires a new token, like a role change', async () => {
   const client = await server.createUser('paul');
   const raw = await open(client.token);
   await root.message("ALTER USER 'paul' SET PASSWORD 'Another-Long-8!'");
@@ -165,7 +165,7 @@ test('a changed password counts like a changed role', async () => {
   raw.end();
 });
 
-test('a revoked token ends its connections, and no others', async () => {
+test('revoking a token closes its connections and no others', async () => {
   const first = await server.createUser('lena');
   const second = await server.login('lena', password);
   const [a, b, c] = [await open(first.token), await open(first.token), await open(second.token)];
@@ -180,7 +180,7 @@ test('a revoked token ends its connections, and no others', async () => {
   c.end();
 });
 
-test('a dropped user is gone from everywhere', async () => {
+test("dropping a user closes all of the user's connections", async () => {
   const client = await server.createUser('dirk');
   const raws = await Promise.all(Array.from({ length: 20 }, () => open(client.token)));
   const stays = await open(root.token);
@@ -190,14 +190,14 @@ test('a dropped user is gone from everywhere', async () => {
   stays.end();
 });
 
-test('a peer that is gone without a word is cut off', async () => {
+test('an unresponsive peer is disconnected', async () => {
   const client = await server.createUser('gabi');
   const raw = await Raw.signedIn(server.port, client.token);
   raw.json({ type: 'subscribe', subscription: { id: 'dead', sql: 'SELECT * FROM s.t' } });
   await raw.message((m) => m.type === 'subscription_ack');
   const live = () => root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'gabi'");
   assert.equal(await live(), '1');
-  raw.tcp.pause(); // the system still takes bytes for it, but nobody answers
+  raw.tcp.pause(); // the kernel still accepts data, but the client does not respond
   await eventually(async () => assert.equal(await live(), '0'), 8000);
   raw.tcp.resume();
   assert.equal((await raw.closeFrame()).reason, 'Heartbeat timeout');

@@ -1,4 +1,4 @@
-// Logins that have not ended: who sees them, what ends them, and what stays of them over a restart.
+// Tests login sessions: who can see them, what ends them, and whether they survive a restart.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Client } from './lib/http.js';
@@ -40,7 +40,7 @@ async function logIn(user: string, agent = 'a test'): Promise<Login> {
 const ids = async (who: Client, where = 'true') =>
   (await who.rows(`SELECT session_id FROM system.sessions WHERE ${where} ORDER BY opened_at`)).map(([id]) => id);
 
-test('a login is seen by who it is and by administrators, with where it came from', async () => {
+test('a session and its origin are visible to its user and to administrators', async () => {
   const ann = await logIn('ann', 'Mozilla/5.0 (X11)');
   const bob = await logIn('bob', 'ü'.repeat(300));
   assert.deepEqual(await ids(ann.client), [ann.id]);
@@ -53,7 +53,7 @@ test('a login is seen by who it is and by administrators, with where it came fro
   assert.equal(days, true);
 });
 
-test('checking a password is no session, nor is a refusal', async () => {
+test('neither Basic authentication nor a failed login creates a session', async () => {
   const before = await ids(root);
   const basic = `Basic ${Buffer.from(`dora:${password}`).toString('base64')}`;
   assert.equal((await root.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization: basic })).status, 200);
@@ -61,7 +61,7 @@ test('checking a password is no session, nor is a refusal', async () => {
   assert.deepEqual(await ids(root), before);
 });
 
-test('a refresh goes on with the session', async () => {
+test('a token refresh continues the session', async () => {
   const dora = await logIn('dora');
   assert.equal((await dora.refresh()).status, 200);
   const [row] = await root.objects(`SELECT * FROM system.sessions WHERE session_id = '${dora.id}'`);
@@ -71,7 +71,7 @@ test('a refresh goes on with the session', async () => {
   assert.deepEqual(await ids(root, "user_id = 'dora'"), []);
 });
 
-test('KILL SESSION ends one\'s own, and for administrators any, with its connections', async () => {
+test('KILL SESSION ends a session and its connections; only administrators can kill those of others', async () => {
   const [one, two, dora] = [await logIn('bob'), await logIn('bob'), await logIn('dora')];
   const socket = await Socket.open(two.client);
   await one.client.fail(`KILL SESSION '${dora.id}'`, 'SQL_EXECUTION_ERROR', /Session '\w+' not found/);
@@ -87,7 +87,7 @@ test('KILL SESSION ends one\'s own, and for administrators any, with its connect
   await dora.client.fail(`KILL SESSION '${one.id}'`, 'SQL_EXECUTION_ERROR', /not found/);
 });
 
-test('a new password, another role and DROP USER end them; a restart does not', async () => {
+test('a password change, a role change and DROP USER end sessions, but a restart does not', async () => {
   const eve = await server.createUser('eve');
   const old = await logIn('eve');
   await server.restart();

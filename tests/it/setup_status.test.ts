@@ -1,4 +1,4 @@
-// GET /v1/api/auth/status reads a flag, which has to follow every change of the administrators' accounts.
+// GET /v1/api/auth/status reads a flag that must be updated whenever an administrator's account changes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Server } from './lib/server.js';

@@ -1,6 +1,6 @@
-// Statements are planned once per shape, with their literals as parameters. Whatever literals came before, a statement
-// has to mean what it says: the same statements in different orders, on a server that keeps many plans and on one that
-// keeps a single plan, and as one row or many, have the same outcome.
+// Tests the plan cache. A statement is planned once per fingerprint, with its literals as parameters, so its result
+// must not depend on the literals of earlier statements. The same statements must have the same outcome in any order,
+// whether the cache holds many plans or only one, and whether rows are inserted together or one at a time.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client, Reply } from './lib/http.js';
@@ -92,7 +92,7 @@ const outcome = (r: Reply): string => (r.status === 'error' ?
     `error ${r.error!.code}` :
     JSON.stringify([r.results[0].schema?.map((c) => c.data_type), r.results[0].rows, r.results[0].message]));
 
-test('order and cache do not matter', { timeout: 240_000 }, async () => {
+test('results do not depend on statement order or plan cache size', { timeout: 240_000 }, async () => {
   const random = seeded('shapes');
   const statements =
     Array.from({ length: scaled(600) }, () => random.pick(templates).replace(/\?/g, () => random.pick(literals)));
@@ -121,7 +121,7 @@ test('order and cache do not matter', { timeout: 240_000 }, async () => {
   assert.deepEqual(faults.slice(0, 15), []);
 });
 
-test('rows of one INSERT and one INSERT a row mean the same', { timeout: 120_000 }, async () => {
+test('a multi-row INSERT is equivalent to one INSERT per row', { timeout: 120_000 }, async () => {
   const random = seeded('shapes of INSERT');
   const create = (t: string, c: Client) =>
     c.ok(`CREATE TABLE p.${t} (id INT PRIMARY KEY, s SMALLINT DEFAULT 3, d DOUBLE, m DECIMAL(6,2), ` +

@@ -1,4 +1,5 @@
-// Files in tables with policies: they belong to whoever sees a row that names them, and count for who brought them.
+// Tests files in tables with policies. A file is accessible to any user who can see a row that references it, and
+// counts toward the quota of the user who uploaded it.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -39,7 +40,7 @@ describe('files in tables with policies', () => {
   after(() => server.stop());
 
   for (const [i, tier] of ['hot', 'archived'].entries()) {
-    test(`a file is for those who see its ${tier} row, while they do`, async () => {
+    test(`a file is accessible only while the user can see its ${tier} row`, async () => {
       const id = 10 * i + 1, ref = await post(ann, id, 1, tier);
       if (tier === 'archived') {
         await flush(root, 'f.posts');
@@ -48,7 +49,7 @@ describe('files in tables with policies', () => {
       const link = await bob.value(`SELECT FILE_URL(photo, 600) FROM f.posts WHERE id = ${id}`);
       assert.deepEqual([await get(bob, ref), await get(eve, ref), await follow(link)], [tier, 404, 200]);
 
-      // Eve knows the reference, and is told the same as of a file that there is not.
+      // Eve knows the reference, but gets the same error as for a file that does not exist.
       const stolen = JSON.stringify(ref), insert = `INSERT INTO f.posts (id, room, photo) VALUES (${id + 1}, 2, $1)`;
       assert.deepEqual(await eve.fail(insert, undefined, /no such file/, [stolen]),
         await eve.fail(insert, undefined, /no such file/, [JSON.stringify({ ...ref, id: '1' })]));
@@ -57,7 +58,7 @@ describe('files in tables with policies', () => {
       await eve.ok('INSERT INTO f.own (id) VALUES ($1)', [id]);
       assert.equal(await follow(await eve.value('SELECT FILE_URL($1::FILE, 600)', [stolen])), 404);
 
-      // Bob forwards it, and keeps it by that row alone.
+      // Bob copies the reference to another row, and can then access the file only through that row.
       await bob.ok(`INSERT INTO f.posts (id, room, photo) SELECT ${id + 2}, 3, photo FROM f.posts WHERE id = ${id}`);
       await root.ok("DELETE FROM f.members WHERE user_id = 'bob' AND room = 1");
       assert.equal(await get(bob, ref), tier);
@@ -67,13 +68,13 @@ describe('files in tables with policies', () => {
     });
   }
 
-  test('a policy sees what a file is, and not what its reference says', async () => {
+  test("a policy checks a file's stored metadata, not the metadata in the reference", async () => {
     const ref = await post(bob, 30, 1, 'more than ten bytes');
     await bob.fail('INSERT INTO f.posts (id, room, photo) VALUES (31, 3, $1)', 'PERMISSION_DENIED', /violates/,
       [JSON.stringify({ ...ref, size: 1 })]);
   });
 
-  test('the same content is stored again, and of a refused row nothing counts', async () => {
+  test('identical content is stored separately, and files of a rejected row do not count', async () => {
     const stored = () => filesBelow(join(server.dataDir, 'storage')).filter((path) => path.endsWith('-p.bin')).length;
     const had = stored();
     await post(ann, 40, 1, 'same');
@@ -85,7 +86,7 @@ describe('files in tables with policies', () => {
     }
   });
 
-  test('files count for their uploader, together with his own, also after a restore', async () => {
+  test("files count toward the uploader's quota together with private files, also after a restore", async () => {
     const full = (sql: string) =>
       refused('FILE_QUOTA_EXCEEDED', /'eve' .* they have 904/, eve, sql, { p: 'x'.repeat(100) });
     await post(eve, 50, 2, 'x'.repeat(500));

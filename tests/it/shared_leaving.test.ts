@@ -1,4 +1,4 @@
-// OWNER_COLUMN: EXPORT USER DATA and DROP USER find a person's rows in SHARED tables.
+// Tests OWNER_COLUMN, which lets EXPORT USER DATA and DROP USER find a user's rows in SHARED tables.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ async function erase(id: string): Promise<void> {
 const stored = () =>
   filesBelow(join(server.dataDir, 'storage')).flatMap((path) => /-(\w+)\.bin$/.exec(path)?.[1] ?? []).sort();
 
-describe('rows of a person in SHARED tables', () => {
+describe("a user's rows in SHARED tables", () => {
   before(async () => {
     server = await Server.start();
     root = server.root();
@@ -37,7 +37,7 @@ describe('rows of a person in SHARED tables', () => {
   });
   after(() => server.stop());
 
-  test('the option is checked, kept, and follows its column', async () => {
+  test('OWNER_COLUMN is validated, survives a restart, and follows a renamed column', async () => {
     for (const [options, message] of [
       ["OWNER_COLUMN = 'nobody'", /does not exist/], ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
       ["ON_ERASE = 'KEEP'", /needs an OWNER_COLUMN/], ["OWNER_COLUMN = 'a', ON_ERASE = 'BURN'", /Invalid ON_ERASE/],
@@ -57,7 +57,7 @@ describe('rows of a person in SHARED tables', () => {
     await root.all('ALTER TABLE l.t SET (OWNER_COLUMN = NULL); ALTER TABLE l.t DROP COLUMN b');
   });
 
-  test('an export has them and their files, and an erasure takes them from everybody', async () => {
+  test('an export includes the rows and their files, and an erasure removes them for all readers', async () => {
     const ann = await server.createUser('ann');
     const post = (who: Client, id: number, name: string, sender = 'DEFAULT') => uploaded(who,
       `INSERT INTO l.posts VALUES (${id}, ${sender}, NULL, FILE('p'))`, { p: new File([name], `${name}.bin`) });
@@ -95,7 +95,7 @@ describe('rows of a person in SHARED tables', () => {
     assert.deepEqual(stored(), ['forwarded', 'his']);
   });
 
-  test('SET NULL and KEEP, by a UUID', async () => {
+  test('ON_ERASE with SET NULL and KEEP works on a UUID column', async () => {
     const id = randomUUID(), other = randomUUID();
     await server.createUser(id);
     for (const [table, how] of [['nulled', 'SET NULL'], ['kept', 'KEEP']]) {
@@ -109,7 +109,7 @@ describe('rows of a person in SHARED tables', () => {
     assert.deepEqual((await root.rows('SELECT author FROM l.kept ORDER BY id')).flat(), [id, other, null]);
   });
 
-  test('an erasure that fails half way, and is killed, goes on after the next start', async () => {
+  test('an erasure that fails halfway resumes after a crash', async () => {
     const cy = await server.createUser('cy');
     await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT,
         CONSTRAINT named CHECK (id < 300 OR author IS NOT NULL))

@@ -1,4 +1,4 @@
-// Service accounts that are bound to names, and EXECUTE AS USER, pass by no policy, and find no way around them.
+// Checks that service accounts that are bound with FOR, and statements under EXECUTE AS USER, cannot bypass policies.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy } from './lib/copy.js';
@@ -36,8 +36,8 @@ describe('service accounts and policies', () => {
   });
   after(() => server.stop());
 
-  test('the same statement has another plan for each', async () => {
-    for (let i = 0; i < 8; i++) { // on every loop
+  test('bound and unbound accounts get different plans for the same statement', async () => {
+    for (let i = 0; i < 8; i++) { // reaches every event loop
       assert.deepEqual([await seen(free), await seen(acme)], [[1, 2], [1]]);
     }
     const role = "SELECT auth.role(), auth.jwt() ->> 'role'";
@@ -48,7 +48,7 @@ describe('service accounts and policies', () => {
     await acme.fail('INSERT INTO b.posts (id, room) VALUES (3, 2)', 'PERMISSION_DENIED', /violates/);
   });
 
-  test('with a password too', async () => {
+  test('policies also apply with password authentication', async () => {
     for (const [user, rows] of [['free', [[1], [2]]], ['acme', [[1]]]] as const) {
       const reply = await acme.post('/v1/api/sql', { sql: ALL },
         { authorization: `Basic ${btoa(`${user}:Long-Enough-7!`)}` });
@@ -56,7 +56,7 @@ describe('service accounts and policies', () => {
     }
   });
 
-  test('in live queries and downloads', async () => {
+  test('policies apply to live queries and downloads', async () => {
     const queries = ['SELECT id FROM b.posts', 'SELECT id, count(*) FROM b.posts GROUP BY id'];
     const copies = [free, acme].flatMap((who) => queries.map((sql) => new Copy(who, 'c', sql, 'auto')));
     await Promise.all(copies.map((c) => c.connect()));
@@ -72,7 +72,7 @@ describe('service accounts and policies', () => {
     }
   });
 
-  test('there is no way around', async () => {
+  test('a bound account cannot run statements that would bypass policies', async () => {
     for (const sql of [
       'ALTER TABLE b.posts MODIFY COLUMN body INT', "ALTER TABLE b.posts ADD CHECK (body <> 'canary')",
       'ALTER TABLE b.posts DISABLE ROW LEVEL SECURITY', "ALTER TABLE b.posts SET (OWNER_COLUMN = 'body')",
@@ -89,7 +89,7 @@ describe('service accounts and policies', () => {
     assert.equal((await free.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
   });
 
-  test('policies of the memberships let it write them, and FOR everybody frees it', async () => {
+  test("a policy lets a bound account write memberships, and FOR '%' unbinds the account", async () => {
     await root.ok("CREATE POLICY tenants ON b.members FOR INSERT WITH CHECK (user_id LIKE CURRENT_USER() || '-%')");
     await acme.ok("INSERT INTO b.members VALUES ('acme-ann', 1)");
     await root.ok("ALTER USER 'acme' FOR '%'");

@@ -1,4 +1,5 @@
-// STREAM tables WITH (SCOPE = 'SHARED'): one ring for all, which policies open to users.
+// Tests STREAM tables WITH (SCOPE = 'SHARED'), which have one ring buffer for all users, with access controlled by
+// policies.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -43,7 +44,7 @@ describe('shared streams', () => {
   });
   after(() => server.stop());
 
-  test('one is closed to users until it has a policy, and says what it is', async () => {
+  test('a shared stream is closed to users until it has a policy, and reports its scope', async () => {
     await root.ok(`CREATE TABLE s.closed ${COLUMNS} WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
     const bot = await server.createUser('bot', 'service'), live = await watch(root, 'closed');
     await bot.ok('INSERT INTO s.closed (id) VALUES (1)');
@@ -64,7 +65,7 @@ describe('shared streams', () => {
       /"scope":"SHARED"/);
   });
 
-  test('members see each other, and nobody replaces or removes the row of another', async () => {
+  test("members see each other's rows, but cannot replace or delete them", async () => {
     await create('here');
     const live = await watch(bob, 'here');
     await ann.ok("INSERT INTO s.here (id, v) VALUES (1, 'first')");
@@ -85,7 +86,7 @@ describe('shared streams', () => {
     live.end();
   });
 
-  test('who writes too much loses his own oldest rows, and nobody else any', async () => {
+  test("a user who writes too much evicts only that user's oldest rows", async () => {
     await create('few', 'TTL_SECONDS = 600, MAX_BUFFER = 2');
     await ann.ok('INSERT INTO s.few (id) VALUES (1)');
     for (let id = 2; id < 8; id++) {
@@ -99,7 +100,7 @@ describe('shared streams', () => {
       await bob.ok(`INSERT INTO s.flood (id) SELECT i FROM generate_series(${from}, ${from + 699}) AS g(i)`);
     }
     assert.deepEqual((await ids(ann, 'flood')).slice(0, 2), [0, 401]);
-    for (const id of [2001, 2002, 2003]) { // a 64th of the memory has room for two
+    for (const id of [2001, 2002, 2003]) { // the per-user share, 1/64 of the memory, holds two of these rows
       await bob.ok('INSERT INTO s.flood (id, v) VALUES ($1, $2)', [id, 'x'.repeat(400_000)]);
     }
     assert.deepEqual(await ids(ann, 'flood'), [0, 2002, 2003]);
@@ -108,7 +109,7 @@ describe('shared streams', () => {
   test('policies read archived memberships', async () => {
     await create('later');
     await flush(root, 's.members');
-    await server.restart(); // nothing of them is in memory
+    await server.restart(); // clears the cached memberships
     await ann.ok('INSERT INTO s.later (id) VALUES (1)');
     await eve.fail('INSERT INTO s.later (id) VALUES (2)', 'PERMISSION_DENIED', /new row violates/);
     await bob.ok('INSERT INTO s.later (id) SELECT 3');

@@ -1,4 +1,4 @@
-// Accounts that people make for themselves, and those that a service account makes for them.
+// Tests accounts that users create by signing up, and accounts that a service account creates for them.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -22,7 +22,7 @@ async function runJob(root: Client, sql: string): Promise<void> {
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
-test('without the settings nobody signs up, and a login by e-mail address works', async (t) => {
+test('sign-up is disabled by default, and login by email address works', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const email = 'ann@example.org';
@@ -36,14 +36,14 @@ test('without the settings nobody signs up, and a login by e-mail address works'
   await refused(ask(server, 'login', { email: 'nobody@example.org', password }), 401, 'unauthorized');
   assert.equal((await ask(server, 'login', { email, user: 'ann', password })).http, 400);
 
-  // With the topic, those who were invited set their own passwords.
+  // Once the topic exists, invited users can set their own passwords.
   await server.root().all(`CREATE NAMESPACE auth; CREATE TOPIC auth.mails; CREATE USER bob EMAIL 'bob@example.org'`);
   await granted(server, 'recover', { email: 'bob@example.org' });
   await granted(server, 'reset', { token: await lastToken(server, 'bob@example.org'), password });
   await server.login('bob');
 });
 
-describe('where addresses are confirmed', () => {
+describe('with email confirmation', () => {
   const clock = movedClock();
   let server: Server;
   let root: Client;
@@ -65,7 +65,7 @@ describe('where addresses are confirmed', () => {
     return await lastToken(server, email);
   }
 
-  test('an account is there once its mail is answered, also after a crash', async () => {
+  test('an account exists once its email is confirmed, and the token survives a crash', async () => {
     const email = 'ann@example.org';
     assert.equal((await granted(server, 'signup', { email: 'Ann@Example.ORG', password })).session, null);
     await refused(ask(server, 'login', { email, password }), 401, 'unauthorized');
@@ -85,7 +85,7 @@ describe('where addresses are confirmed', () => {
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
   });
 
-  test("a stranger's sign-up neither blocks an address nor sets its password", async () => {
+  test("an attacker's sign-up neither blocks an address nor sets its password", async () => {
     const email = 'victim@example.org';
     await granted(server, 'signup', { email, password: another });
     await granted(server, 'signup', { email });
@@ -100,7 +100,7 @@ describe('where addresses are confirmed', () => {
     await granted(server, 'login', { email, password });
   });
 
-  test("opening a link never completes a stranger's anonymous account", async () => {
+  test("opening a link never upgrades an attacker's anonymous account", async () => {
     const [stranger, owner] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
     const tokenFor = async (email: string, { access_token }: Session) => {
       await granted(server, 'signup', { email, password: another }, bearer(access_token));
@@ -113,7 +113,7 @@ describe('where addresses are confirmed', () => {
     // A link that the owner did not request does not give the owner's account that address.
     const planted = await tokenFor('stranger@example.org', stranger);
     assert.ok(!anonymous.includes(await confirm(planted, bearer(owner.access_token))));
-    // The owner has signed up too, within the same minute, and opens the wrong one of the two mails.
+    // The owner also signs up within the same minute, and opens the wrong one of the two emails.
     const wrong = await tokenFor('hal@example.org', stranger);
     assert.notEqual(await tokenFor('hal@example.org', owner), wrong);
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
@@ -132,7 +132,7 @@ describe('where addresses are confirmed', () => {
     assert.equal(user.id, owner.user.id);
   });
 
-  test('what is no address, a weak password and a role are refused', async () => {
+  test('an invalid address, a weak password and extra fields such as a role are rejected', async () => {
     const wrong = ['', 'ann', '@example.org', 'ann@', 'a@b@c', 'a b@c.org', 'a@b.org\r\nBcc: c@d.org', '<a@b.org>',
       'a,b@c.org', 'a..b@c.org', 'ä@b.org', `${'a'.repeat(65)}@b.org`];
     for (const email of wrong) {
@@ -146,7 +146,7 @@ describe('where addresses are confirmed', () => {
     assert.deepEqual(await mailsTo(server, email), []);
   });
 
-  test('no answer tells whether an address has an account', async () => {
+  test('no response reveals whether an address has an account', async () => {
     const email = 'bob@example.org';
     await signUp(email);
     assert.deepEqual(await ask(server, 'signup', { email, password: another }),
@@ -159,7 +159,7 @@ describe('where addresses are confirmed', () => {
     assert.deepEqual(await mailsTo(server, 'nobody@example.org'), []);
   });
 
-  test('a reset works once, and ends all sessions', async () => {
+  test('a reset token works only once, and the reset ends all sessions', async () => {
     const email = 'cem@example.org';
     const before = await signUp(email);
     const socket = await Socket.open(clientOf(server, before));
@@ -177,7 +177,7 @@ describe('where addresses are confirmed', () => {
     assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE action = 'RESET_PASSWORD'"), '1');
   });
 
-  test('an address gets one mail a minute; a token outlasts the next one, and ends after an hour', async () => {
+  test('an address gets one email per minute; a token survives a newer one, and expires in an hour', async () => {
     const email = 'dora@example.org';
     await signUp(email);
     const first = await resetToken(email);
@@ -197,7 +197,7 @@ describe('where addresses are confirmed', () => {
     await granted(server, 'reset', { token: third, password });
   });
 
-  test('a token ends when its account is changed', async () => {
+  test('changing an account invalidates its reset token', async () => {
     const changes = [`ALTER USER $1 SET PASSWORD '${another}'`, "ALTER USER $1 SET EMAIL 'moved@example.org'",
       'ALTER USER $1 SET ROLE dba', 'DROP USER $1'];
     for (const [i, change] of changes.entries()) {
@@ -208,7 +208,7 @@ describe('where addresses are confirmed', () => {
     }
   });
 
-  test('no mail opens an administrator, a service or an account of another issuer', async () => {
+  test('email cannot give access to an administrator, a service account or an account of another issuer', async () => {
     await root.all(`CREATE USER boss WITH PASSWORD '${password}' ROLE dba EMAIL 'boss@example.org';
       CREATE USER bot WITH PASSWORD '${password}' ROLE service EMAIL 'bot@example.org';
       CREATE USER guest WITH OAUTH '{}' EMAIL 'guest@example.org'`);
@@ -219,10 +219,10 @@ describe('where addresses are confirmed', () => {
     later(2);
     await granted(server, 'signup', { email: 'boss@example.org', password: another });
     assert.deepEqual(await mailsTo(server, 'boss@example.org'), []);
-    assert.match((await signUp('guest@example.org')).user.id, UUID); // an account of its own
+    assert.match((await signUp('guest@example.org')).user.id, UUID); // signing up creates a separate account
   });
 
-  test('an anonymous user keeps id, rows and session by signing up', async () => {
+  test('an anonymous user keeps the id, rows and session after signing up', async () => {
     const email = 'finn@example.org';
     const guest = await granted(server, 'anonymous');
     const client = clientOf(server, guest);
@@ -245,7 +245,7 @@ describe('where addresses are confirmed', () => {
       ask(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)), 409, 'user_exists');
   });
 
-  test('auth.mails is closed to service accounts that are bound to names', async () => {
+  test('service accounts that are bound with FOR cannot access auth.mails', async () => {
     await root.ok(`CREATE USER acme WITH PASSWORD '${password}' ROLE service FOR 'acme-%'`);
     const [acme, mailer] = [await server.login('acme'), await server.createUser('mailer', 'service')];
     const statements = ["CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST", 'CONSUME FROM auth.mails FROM EARLIEST',
@@ -263,7 +263,7 @@ describe('where addresses are confirmed', () => {
     assert.ok((await mailer.rows("CONSUME FROM auth.mails GROUP 'mailer' FROM EARLIEST")).length > 0);
   });
 
-  test('erasure leaves nothing of an address', async () => {
+  test("erasure removes the user's email address from the data directory", async () => {
     const [email, pending] = ['canary-one@example.org', 'canary-two@example.org'];
     const { user } = await signUp(email);
     await resetToken(email);
@@ -281,7 +281,7 @@ describe('where addresses are confirmed', () => {
   });
 });
 
-describe('where addresses are not confirmed', () => {
+describe('without email confirmation', () => {
   let server: Server;
   let root: Client;
   const signUp = async (email: string, headers?: object) =>
@@ -298,7 +298,7 @@ describe('where addresses are not confirmed', () => {
   });
   after(() => server.stop());
 
-  test('of many who sign up with one address, one gets it', async () => {
+  test('only one of several concurrent sign-ups with the same address succeeds', async () => {
     const emails = ['ann@example.org', 'Ann@example.org', 'ANN@example.org', 'ann@EXAMPLE.org'];
     const answers = await Promise.all(emails.map((email) => ask(server, 'signup', { email, password })));
     assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 409, 409, 409]);
@@ -308,7 +308,7 @@ describe('where addresses are not confirmed', () => {
     await root.fail("ALTER USER root SET EMAIL 'ANN@example.org'", undefined, /Another account has this e-mail/);
   });
 
-  test('an address follows ALTER, DROP and RESTORE USER', async () => {
+  test('login by address reflects ALTER, DROP and RESTORE USER', async () => {
     const { id } = (await signUp('bob@example.org')).user;
     await root.ok("ALTER USER $1 SET EMAIL 'rob@example.org'", [id]);
     assert.deepEqual([await idOf('bob@example.org'), await idOf('rob@example.org')], [undefined, id]);
@@ -320,7 +320,7 @@ describe('where addresses are not confirmed', () => {
     assert.equal(await idOf('rob@example.org'), next);
   });
 
-  test('and a backup, here and on a new server', async (t) => {
+  test('addresses are restored from a backup, on the same server and on a new one', async (t) => {
     const { id } = (await signUp('cem@example.org')).user;
     const guest = await granted(server, 'anonymous');
     await runJob(root, "BACKUP DATABASE TO 'backups/all'");
@@ -336,7 +336,7 @@ describe('where addresses are not confirmed', () => {
       await fresh.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]), 'anonymous');
   });
 
-  test('one address of the network makes few accounts in an hour', async () => {
+  test('sign-ups are limited per IP address and hour', async () => {
     const from = (ip: string) => ({ 'x-forwarded-for': ip });
     await granted(server, 'anonymous', undefined, from('203.0.113.1'));
     await signUp('dora@example.org', from('203.0.113.1'));
@@ -346,13 +346,13 @@ describe('where addresses are not confirmed', () => {
     await granted(server, 'login', { email: 'dora@example.org', password }, from('203.0.113.1'));
   });
 
-  test('a refresh token that is named goes before the cookie of another login', async () => {
+  test('an explicit refresh token takes precedence over the cookie of another login', async () => {
     const [mine, other] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
     const headers = { ...bearer(mine.refresh_token), cookie: `kalamdb_refresh=${other.refresh_token}` };
     assert.equal((await granted(server, 'refresh', undefined, headers)).user.id, mine.user.id);
   });
 
-  test('with CREATEROLE a service account makes and drops its users, and nothing more', async () => {
+  test('CREATEROLE lets a service account create and drop its own users, and nothing more', async () => {
     await root.all(`CREATE USER acme WITH PASSWORD '${password}' ROLE service FOR 'acme-%';
       CREATE USER 'acme-bot' ROLE service; CREATE USER stranger`);
     const acme = await server.login('acme');
@@ -379,13 +379,13 @@ describe('where addresses are not confirmed', () => {
   });
 });
 
-test('in a cluster every server takes every step, and a token outlives its leader', async (t) => {
+test('in a cluster, any node handles any step, and a token survives a leader change', async (t) => {
   const nodes = await startCluster({ config: open });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);
   const [one, two] = nodes.filter((node) => node !== leader) as [Server, Server];
   const email = 'ann@example.org';
-  await eventually(() => mailsTo(one, email)); // the first leader has made the topic
+  await eventually(() => mailsTo(one, email)); // wait until the first leader has created the topic
   await leader.root().ok(NOTES);
   const guest = await granted(one, 'anonymous');
   await clientOf(two, guest).ok('INSERT INTO notes VALUES (7)');

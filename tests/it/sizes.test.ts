@@ -1,4 +1,4 @@
-// system.table_stats and system.user_stats: exact where that is cheap, about right where it is not.
+// Tests system.table_stats and system.user_stats, which are exact where counting is cheap and estimated otherwise.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -27,7 +27,7 @@ const tables = async () => new Map((await root.objects("SELECT * FROM system.tab
 const near = (value: unknown, wanted: number, by: number) =>
   assert.ok(Math.abs(Number(value) - wanted) <= wanted * by, `${value} is not about ${wanted}`);
 
-test('what is archived is known, and users see their own', async () => {
+test('statistics of archived rows are exact, and users see only their own', async () => {
   await ann.ok('DELETE FROM z.notes WHERE id > 1000');
   assert.deepEqual((await ann.rows('SELECT user_id, table_name, rows, cold_files FROM system.user_stats')),
     [['ann', 'notes', '1000', '0']]);
@@ -42,11 +42,11 @@ test('what is archived is known, and users see their own', async () => {
   await ann.fail('SELECT * FROM system.table_stats', 'PERMISSION_DENIED');
 });
 
-test('a large table is not counted through, and about right', async () => {
-  await server.restart(); // now its rows are in files
+test('the row count of a large table is estimated within 15%', async () => {
+  await server.restart(); // writes the rows to RocksDB table files
   const large = (await tables()).get('large')!;
   near(large.rows, 120000, 0.15);
   assert.ok(Number(large.hot_bytes) > 120000 * 16, String(large.hot_bytes));
   await root.ok("INSERT INTO z.notes VALUES (7, 'of root')");
-  assert.equal((await tables()).get('notes')!.partitions, '2'); // the last survey is still good
+  assert.equal((await tables()).get('notes')!.partitions, '2'); // the previous count is still cached
 });

@@ -1,10 +1,10 @@
-// Nothing that a statement says ends the server, makes it fail for a reason of its own, or lets others wait.
+// Soak test: no statement may crash the server, cause an internal error, or delay other users.
 //
-// An administrator and an ordinary user send random statements (lib/statements.ts) over several connections, beside
-// another user whose INSERTs are timed. What goes wrong is tried again on a new server, with as few statements as it
-// takes, and these are printed. The statements are sent in rounds, each with a new server.
+// An administrator and an ordinary user send random statements (lib/statements.ts) over several connections, while the
+// test times the INSERTs of a third user. Each failure is reproduced on a new server, shrunk to as few statements as
+// possible, and printed. The statements are sent in rounds, each on a new server.
 //
-// Runs alone: it times statements, and fills the machine.
+// Runs alone: it times statements, and uses all processors.
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';
@@ -15,37 +15,38 @@ import { shortest } from './lib/shortest.js';
 import { Statements, type Statement } from './lib/statements.js';
 import { Socket, type Message } from './lib/ws.js';
 
-const slow = isSanitized ? 10 : 1; // multiplies the time that answers may take
+const slow = isSanitized ? 10 : 1; // multiplies all timeouts
 const ROUNDS = scaled(1);
 const ROUND_STATEMENTS = long ? 10_000 : 1000;
 const CONNECTIONS = 4;
 const STATEMENT_MS = 3000;
-const LATE_MS = 30_000 * slow; // for the answer of a statement that has STATEMENT_MS; the machine may be busy
+// Time allowed for a response. It is well above STATEMENT_MS, because the machine may be busy.
+const LATE_MS = 30_000 * slow;
 const SHRINK_MS = 60_000 * slow;
-const KEPT = 2000; // statements, to try again
-const LIVE = 20; // subscriptions at a time
+const KEPT = 2000; // number of recent statements that are kept to reproduce a failure
+const LIVE = 20; // maximum number of open subscriptions
 
 interface Fault {
-  what: string; // without what differs from one time to the next
+  what: string; // identifies the failure; excludes details that vary between occurrences
   text: string;
 }
 interface Answer {
   text: string;
   ok: boolean;
-  broken: boolean; // the server has failed for a reason of its own
+  broken: boolean; // true if the server reported an internal error
 }
 
-// What the log says of an end: the line that names it, and what follows.
+// Finds the cause of a crash in the log. `line` is the error without its numbers, and `text` is the log from there on.
 function reason(server: Server): { line: string; text: string } {
   const log = readFileSync(server.logFile, 'utf8');
   const found = /(panic:|runtime error:|ERROR: )([^\n]*)[^]*/.exec(log);
   return { line: (found?.[2] ?? '').replace(/0x\w+|\d+/g, ''), text: (found?.[0] ?? log.slice(-3000)).slice(0, 5000) };
 }
 
-// A server on which statements are sent by an administrator and by a user.
+// A server under test, with clients for an administrator and an ordinary user.
 class Target {
   private readonly followed: Socket[] = [];
-  private readonly changes = { dba: ['1'], user: ['1'] }; // the last few of each
+  private readonly changes = { dba: ['1'], user: ['1'] }; // the most recent change ids of each client
   private constructor(
     readonly server: Server,
     private readonly clients: Record<Statement['as'], Client>,
@@ -56,14 +57,14 @@ class Target {
       config: {
         'execution.statement_timeout_ms': STATEMENT_MS,
         'storage.credentials_secret': 'x'.repeat(40),
-        'logging.slow_statement_ms': 0, // the log is for reports
+        'logging.slow_statement_ms': 0, // keeps the log for failure reports
       },
     });
     const dba = server.root();
     const user = await server.createUser('hostile');
     await dba.all(['SET statement_timeout = 0', ...setUp, ...rows].join(';'));
     for (const sql of rows) {
-      await user.sql(sql); // refused for SHARED tables
+      await user.sql(sql); // rejected for SHARED tables
     }
     return new Target(server, { dba, user });
   }
@@ -79,7 +80,8 @@ class Target {
     return { text, ok: reply.ok, broken: reply.status === 500 };
   }
 
-  // The first message of a live query, which stays until there are LIVE newer ones.
+  // Subscribes to a live query and returns its first message. The subscription stays open until there are LIVE newer
+  // ones.
   private async follow(client: Client, sql: string): Promise<Answer> {
     const socket = await Socket.open(client, { keep: false });
     const first = await new Promise<Message>((done, fail) => {
@@ -94,7 +96,7 @@ class Target {
     return { text: JSON.stringify(first), ok: first.type !== 'error', broken: first.code === 'INTERNAL_ERROR' };
   }
 
-  /** Whether it succeeded, or what must not happen. */
+  /** Sends a statement. Returns whether it succeeded, or a Fault if the server misbehaved. */
   async send({ sql, params, as, live }: Statement): Promise<boolean | Fault> {
     const own = sql.replaceAll("'/tmp/", `'${this.server.dir}/`)
       .replace('SOME_CHANGE', () => this.changes[as].shift() ?? '1');
@@ -109,13 +111,14 @@ class Target {
         return { what: 'late', text: `no answer after ${LATE_MS} ms` };
       }
       if (/^upgrade refused: (?!500)/.test((e as Error).message)) {
-        return false; // as a status of HTTP: the user has no rights any more, or too many connections
+        return false; // an HTTP error: the user has lost access, or has too many connections
       }
       return (await this.ended(5000)) ?? { what: 'cut off', text: String((e as Error).cause ?? e) };
     }
   }
 
-  // An ordinary user is told no more than the id of the request: what went wrong is in the log.
+  // Builds a Fault from an internal error. An ordinary user receives only the request id, so the details are read from
+  // the log.
   private logged(answer: string): Fault {
     const id = /request id (\w+)/.exec(answer)?.[1] ?? 'no id';
     const lines = readFileSync(this.server.logFile, 'utf8').split('\n').filter((line) => line.includes(id));
@@ -123,16 +126,16 @@ class Target {
     return { what: text.replaceAll(id, '').replace(/[\d.]+/g, ''), text };
   }
 
-  /** An hour makes many servers, whose data is not wanted any more. */
+  /** Kills the server and deletes its data, because a long run creates many servers. */
   async remove(): Promise<void> {
     this.followed.forEach((socket) => socket.drop());
-    await this.server.kill().catch(() => undefined); // what its log reports is known
+    await this.server.kill().catch(() => undefined); // errors in its log have already been reported
     if (!process.env.KL_IT_KEEP) {
       rmSync(this.server.dir, { recursive: true, force: true });
     }
   }
 
-  /** The reason why the server has ended, or does within so many milliseconds. */
+  /** Waits up to `ms` for the server to exit. Returns the cause as a Fault, or undefined if it is still running. */
   async ended(ms: number): Promise<Fault | undefined> {
     await Promise.race([this.server.wait(), sleep(ms)]);
     if (this.server.alive()) {
@@ -143,7 +146,7 @@ class Target {
   }
 }
 
-// What the statements do to a new server, one after the other.
+// Runs the statements in order on a new server. Returns true if they reproduce the failure `what`.
 async function again(statements: readonly Statement[], what: string, source: Statements): Promise<boolean> {
   const target = await Target.start(source);
   try {
@@ -153,7 +156,8 @@ async function again(statements: readonly Statement[], what: string, source: Sta
         return true;
       }
     }
-    return what.startsWith('ended') && (await target.ended(1000))?.what === what; // in a job, or a timer
+    // A job or a timer may crash the server slightly later.
+    return what.startsWith('ended') && (await target.ended(1000))?.what === what;
   } finally {
     await target.remove();
   }
@@ -162,7 +166,8 @@ async function again(statements: readonly Statement[], what: string, source: Sta
 const printed = (statements: readonly Statement[]) => statements.map(({ as, live, sql, params }) =>
   `  ${as}${live ? ', live' : ''}: ${JSON.stringify(params ? [sql, params] : sql).slice(0, 5000)}`).join('\n');
 
-// `of`: the statement that was answered so; `before`: all that were sent, in their order; `beside`: those under way.
+// Reproduces and shrinks a failure, and returns a report. `of` is the statement that failed, `before` lists the
+// statements sent so far in order, and `concurrent` lists those that were running.
 async function describe(
   { what, text }: Fault, of: Statement, before: Statement[], beside: Statement[], source: Statements,
 ): Promise<string> {
@@ -177,14 +182,14 @@ async function describe(
     printed(before.slice(-20));
 }
 
-// One whose INSERTs must not wait. Gives the longest of them, in ms.
+// Runs INSERTs while `going` returns true, and returns the longest duration in milliseconds.
 async function timed(client: Client, first: number, going: () => boolean): Promise<number> {
   let longest = 0;
   for (let id = first; going(); id++) {
     const start = performance.now();
     await client.ok(`INSERT INTO timed.t VALUES (${id}, 'short')`);
     longest = Math.max(longest, performance.now() - start);
-    await sleep(20); // one who writes now and then
+    await sleep(20); // simulates an occasional writer
   }
   return longest;
 }
@@ -244,7 +249,7 @@ async function round(random: Random): Promise<string[]> {
   return faults;
 }
 
-test('no statement ends the server, or lets others wait', { timeout: ROUNDS * 1_200_000 * slow }, async () => {
+test('no statement crashes the server or delays other users', { timeout: ROUNDS * 1_200_000 * slow }, async () => {
   const random = seeded('soak');
   const faults: string[] = [];
   for (let i = 0; i < ROUNDS; i++) {

@@ -1,5 +1,5 @@
-// Standing queries: messages, time, who may add them, and what happens to their tables. standing_model.test.ts has
-// random statements, crashes and a cluster.
+// Tests standing queries: their messages, conditions on time, permissions, and changes to their tables.
+// standing_model.test.ts covers random statements, crashes and clusters.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -26,7 +26,7 @@ after(async () => {
   await server.stop();
 });
 
-// A namespace with a table of tasks, and its topic `t` with this query.
+// Creates a namespace with a table of tasks and a topic `t` for the given query. Returns a listener on the topic.
 async function make(ns: string, query: string, options = ''): Promise<Listener> {
   await root.all(`CREATE NAMESPACE ${ns}; CREATE TABLE ${ns}.tasks (id INT PRIMARY KEY, title TEXT, n INT,
     done BOOLEAN DEFAULT false, due TIMESTAMP) WITH (TYPE = 'USER')`);
@@ -34,7 +34,7 @@ async function make(ns: string, query: string, options = ''): Promise<Listener> 
   return new Listener(root, `${ns}.t`);
 }
 
-test('a row enters, changes and leaves', async () => {
+test('messages report rows that enter, change in and leave the result', async () => {
   const heard = await make('a', 'SELECT id, upper(title) AS title FROM tasks WHERE n > 1');
   await ann.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'tea', 2), (2, 'cake', 0)");
   await bob.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'buns', 5)");
@@ -47,11 +47,12 @@ test('a row enters, changes and leaves', async () => {
     ['delete', 'bob', 't', '1', { id: 1, title: 'BUNS' }]]);
 });
 
-test('every way of writing is heard', async () => {
+test('every kind of write produces messages', async () => {
   const heard = await make('w', 'SELECT id FROM tasks WHERE n = 7');
   await root.all(`CREATE TABLE w.notes (id INT PRIMARY KEY, task INT REFERENCES w.tasks ON DELETE CASCADE)
     WITH (TYPE = 'USER', HISTORY = '1 day'); ALTER TOPIC w.t ADD QUERY notes (SELECT * FROM w.notes)`);
-  await ann.ok('INSERT INTO w.tasks (id, n) SELECT i, i FROM generate_series(1, 12000) AS g(i)'); // goes in as files
+  // Large enough to be ingested as files.
+  await ann.ok('INSERT INTO w.tasks (id, n) SELECT i, i FROM generate_series(1, 12000) AS g(i)');
   await heard.expect('insert 7');
   await ann.all('BEGIN; INSERT INTO w.notes VALUES (100, 7); UPDATE w.tasks SET n = 7 WHERE id = 8; COMMIT');
   await heard.expect('insert 100', 'insert 8');
@@ -64,14 +65,14 @@ test('every way of writing is heard', async () => {
   await heard.expect('insert 7');
   await ann.all(`BEGIN; UPDATE w.tasks SET n = 7 WHERE id = 9; UPDATE w.tasks SET n = 9 WHERE id = 9;
     DELETE FROM w.tasks WHERE id = 7; INSERT INTO w.tasks (id, n) VALUES (7, 7); COMMIT`);
-  await heard.expect(); // nobody could have seen another answer
+  await heard.expect(); // the transaction has no net effect on the result
   const { change_id } = await ann.sql('INSERT INTO w.notes VALUES (101, 7)') as { change_id?: string };
   await ann.ok('UNDO $1', [change_id]);
   await heard.expect('insert 101', 'delete 101');
   await root.ok('DROP NAMESPACE w CASCADE');
 });
 
-test('rows that are there, archived ones too, are told when a query is made', async () => {
+test('existing rows, including archived ones, are published when a query is added', async () => {
   const heard = await make('b', '');
   await ann.ok('INSERT INTO b.tasks (id, n) VALUES (1, 1), (2, 0), (3, 1)');
   await runJob(root, 'STORAGE FLUSH TABLE b.tasks');
@@ -85,7 +86,7 @@ test('rows that are there, archived ones too, are told when a query is made', as
   assert.deepEqual((await new Listener(root, 'b.u').brief()).sort(), ['insert 1', 'insert 2', 'insert 9']);
 });
 
-test('a row falls due on time, with nobody writing', async () => {
+test('a row enters the result when it becomes due, without any write', async () => {
   const heard = await make('c', 'SELECT id, due FROM tasks WHERE due < now() AND NOT done');
   let late = Infinity;
   for (let id = 1; id <= 3 && late >= 2000; id++) { // a pause delays one row, but a late timer delays every row
@@ -101,7 +102,7 @@ test('a row falls due on time, with nobody writing', async () => {
   assert.ok(late < 2000, `${late} ms late`);
 });
 
-test('time: archived rows, a restart, a clock that jumps back, a write that overtakes the timer', async () => {
+test('timers handle archived rows, a restart, a backward clock jump, and a write before they fire', async () => {
   const heard = await make('d', "SELECT id FROM tasks WHERE now() > due + interval '1 hour' AND NOT done");
   await ann.ok(
     "INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)");
@@ -120,7 +121,7 @@ test('time: archived rows, a restart, a clock that jumps back, a write that over
   await heard.expect('insert 2', 'delete 2');
 });
 
-test('time: each form of a condition, and a window that passes unseen', async () => {
+test('each form of time condition works, including a window that is skipped entirely', async () => {
   const heard = await make('e', '');
   const conditions = ["now() BETWEEN due AND due + interval '1 minute'", "now() - due > interval '1 minute'",
     "due > now() - interval '1 minute'", 'CAST(due AS DATE) < current_date', "due < date_trunc('hour', now())",
@@ -139,7 +140,7 @@ test('time: each form of a condition, and a window that passes unseen', async ()
   });
 });
 
-test('many rows fall due in the same microsecond', async () => {
+test('many rows can become due in the same microsecond', async () => {
   const n = scaled(3000);
   await make('m', 'SELECT id FROM tasks WHERE due < now()');
   await bob.ok(`INSERT INTO m.tasks (id, due) SELECT i, now() + interval '1 hour' FROM generate_series(1, ${n}) g(i)`);
@@ -148,7 +149,7 @@ test('many rows fall due in the same microsecond', async () => {
   await eventually(async () => assert.equal(Number(await root.value(told)), n), 120_000);
 });
 
-test('groups are told once a transaction, and only when they are whole', async () => {
+test('a group is published once per transaction, and only when its aggregate is complete', async () => {
   const heard = await make('g', '');
   await ann.ok("INSERT INTO g.tasks (id, title, n) SELECT i, 'tea', 1 FROM generate_series(1, 2000) AS s(i)");
   await root.all(`ALTER TOPIC g.t ADD QUERY few (SELECT title, sum(n) FROM g.tasks GROUP BY title HAVING sum(n) < 5);
@@ -166,7 +167,7 @@ test('groups are told once a transaction, and only when they are whole', async (
   });
 });
 
-test('a row can always be taken out of a sum', async () => {
+test('a row can always be subtracted from a sum', async () => {
   const heard = await make('s', `SELECT sum(n * ${'9'.repeat(38)}) FROM tasks`);
   await ann.ok('INSERT INTO s.tasks (id, n) VALUES (1, -1), (2, 1), (3, 1)');
   await ann.ok('DELETE FROM s.tasks WHERE TRUE');
@@ -174,7 +175,7 @@ test('a row can always be taken out of a sum', async () => {
   assert.deepEqual([...heard.answer('t', 'ann').values()], [{ sum: null }]);
 });
 
-test('an expression that fails is told, and the write succeeds', async () => {
+test('an error in an expression is published as _error, and the write succeeds', async () => {
   const heard = await make('f', 'SELECT id FROM tasks WHERE 10 / n > 1');
   await ann.ok('INSERT INTO f.tasks (id, n) VALUES (1, 0)');
   assert.deepEqual((await heard.news()).map((m) => [m.op, m.key, m.row]),
@@ -184,7 +185,7 @@ test('an expression that fails is told, and the write succeeds', async () => {
   assert.deepEqual((await heard.news()).map((m) => [m.op, m.row]), [['update', { id: 1 }]]);
 });
 
-test('a query follows its table, and misses nothing while it is broken', async () => {
+test('a query adapts to changes of its table, and misses nothing while it is broken', async () => {
   const heard = await make('h', 'SELECT id, title FROM tasks WHERE n > 0');
   const state = async () => await root.value("SELECT state FROM system.topic_queries WHERE topic = 'h.t'");
   await ann.ok('INSERT INTO h.tasks (id, n) VALUES (1, 1), (2, 1), (3, 1)');
@@ -211,7 +212,7 @@ test('a query follows its table, and misses nothing while it is broken', async (
   await heard.expect('delete 5');
 });
 
-test('users ask for their own rows, where a topic invites them', async () => {
+test('users can add queries on their own rows if the topic allows it', async () => {
   const heard = await make('u', '');
   const add = (name: string, more = '') => `ALTER TOPIC u.t ADD QUERY ${name} (SELECT id FROM u.tasks) ${more}`;
   await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
@@ -241,14 +242,14 @@ test('users ask for their own rows, where a topic invites them', async () => {
   await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
 });
 
-test('a service account that is bound to names gets no rows past policies', async () => {
+test('a bound service account cannot bypass policies by consuming a topic', async () => {
   await root.all(`CREATE NAMESPACE p; CREATE TABLE p.rooms (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
     CREATE POLICY few ON p.rooms USING (id < 0); CREATE TOPIC p.t FROM QUERY (SELECT id FROM p.rooms);
     CREATE USER 'acme' WITH PASSWORD 'Long-Enough-7!' ROLE 'service' FOR 'acme-%'`);
   await (await server.login('acme')).fail("CONSUME FROM p.t GROUP 'acme'", 'PERMISSION_DENIED', /has policies/);
 });
 
-test("a user's costly queries fall behind and catch up, and the writer is not held", async () => {
+test("a user's expensive queries fall behind and catch up without blocking the writer", async () => {
   const heard = await make('k', '', 'WITH (user_queries = 1)');
   await ann.ok(`ALTER TOPIC k.t ADD QUERY slow
     (SELECT id FROM k.tasks WHERE length(md5(repeat(title, 20000))) = 32 AND id % 100 = 0)`);
@@ -268,7 +269,7 @@ test("a user's costly queries fall behind and catch up, and the writer is not he
   assert.match(String((await heard.news())[0]!.row._error), /more than 65536 bytes/);
 });
 
-test("a writer does not bind a user's queries: not when they come, fail or fall behind", async () => {
+test("the writer thread does not bind a user's queries when they are added, fail or fall behind", async () => {
   await make('bind', '', 'WITH (user_queries = 5)');
   const spent = () => [server.threadCpuNs('writer'), server.threadCpuNs()];
   const before = spent();
@@ -282,7 +283,7 @@ test("a writer does not bind a user's queries: not when they come, fail or fall 
   assert.ok(writers < all / 8, `${writers} of ${all} ns`);
 });
 
-test('a backup and a dump have the queries', async () => {
+test('backups and dumps include standing queries', async () => {
   const heard = await make('r', 'SELECT id FROM tasks WHERE n = 1', 'WITH (user_queries = 5)');
   await ann.all(`INSERT INTO r.tasks (id, n) VALUES (1, 1), (2, 1);
     ALTER TOPIC r.t ADD QUERY 'it''s mine' (SELECT n FROM r.tasks WHERE id = 2)`);
@@ -305,7 +306,7 @@ test('a backup and a dump have the queries', async () => {
   }
 });
 
-test('nothing of an erased user is left', async () => {
+test("erasure removes a user's standing queries and their data", async () => {
   await make('x', 'SELECT title FROM tasks WHERE due < now() OR done', 'WITH (user_queries = 1)');
   const eve = await server.createUser('eve');
   await eve.all(`ALTER TOPIC x.t ADD QUERY mine (SELECT id FROM x.tasks WHERE title = 'Zq8Lw3-secret');

@@ -1,6 +1,7 @@
-// Random writes under standing queries of every kind, while queries come and go, rows are archived, the table is
-// altered, time passes, and servers are killed. The messages, replayed, are what a fresh SELECT returns, and each one
-// follows from those before it. KL_IT_SCALE multiplies the rounds.
+// Model test for standing queries. Random writes run under standing queries of every kind, while queries are added and
+// dropped, rows are archived, the table is altered, time passes, and servers are killed. Replaying the messages must
+// give the result of the equivalent SELECT, and each message must be consistent with the earlier ones. KL_IT_SCALE
+// multiplies the number of rounds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { movedClock } from './lib/clock.js';
@@ -16,7 +17,7 @@ const COLUMNS = '(id INT PRIMARY KEY, tag TEXT, n INT, price DECIMAL(10, 2), due
 interface Query {
   name: string;
   sql: string;
-  users: string[]; // whose partitions it reads; '' is the shared one
+  users: string[]; // users whose partitions the query reads; '' is the shared partition
   ending: string;
 }
 
@@ -59,14 +60,14 @@ async function compare(root: Client, heard: Listener, queries: Query[]): Promise
       const fresh = sorted(await root.objects(user ? `EXECUTE AS USER '${user}' (${q.sql})` : q.sql));
       const same = () => JSON.stringify(sorted(heard.answer(q.name, user).values())) === JSON.stringify(fresh);
       for (const end = Date.now() + 20_000; !same() && Date.now() < end;) {
-        await heard.news(); // timers may still be on their way
+        await heard.news(); // timers may not have fired yet
       }
       assert.deepEqual(sorted(heard.answer(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
     }
   }
 }
 
-// `upset` runs beside the writes, and returns the server to go on with.
+// Runs the rounds. `disrupt` runs concurrently with the writes of each round, and returns the server to continue with.
 async function play(
   r: Random, first: Server, rounds: number, upset: (round: number, at: Server) => Promise<Server>): Promise<void> {
   let server = first;
@@ -90,7 +91,7 @@ async function play(
     await Promise.all(lists.map(async (list) => {
       for (const sql of list) {
         next = sent++ === breakAt ? upset(round, server) : next;
-        const reply = await root.sql(sql).catch(() => undefined); // the server may be gone
+        const reply = await root.sql(sql).catch(() => undefined); // the server may have been killed
         written += Number(reply?.status === 'success');
       }
     }));
@@ -107,7 +108,7 @@ async function play(
   }
 }
 
-test('one server with three writers, killed now and then, while hours pass', async () => {
+test('messages match SELECT on a server with three writers, across crashes and clock changes', async () => {
   const clock = movedClock();
   const server = await Server.start({ env: clock.env, config: { 'execution.writers': 3 } });
   try {
@@ -124,7 +125,7 @@ test('one server with three writers, killed now and then, while hours pass', asy
   }
 });
 
-test('three servers, whose leader is killed', async () => {
+test('messages match SELECT in a cluster of three nodes whose leader is killed', async () => {
   const nodes = await startCluster();
   try {
     await play(seeded('three'), await findLeader(nodes), scaled(2), async (round, leader) => {

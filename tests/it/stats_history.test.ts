@@ -1,4 +1,4 @@
-// What the server remembers of itself without a table or a file: figures of the last hour, and its newest log lines.
+// Tests the history that the server keeps in memory: the metrics of the last hour and the most recent log lines.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { eventually } from './lib/random.js';
@@ -22,7 +22,7 @@ const samples = (n: number) => eventually(async () => {
   return rows as unknown as Sample[];
 }, 20_000);
 
-test('each sample has the figures of its moment, and the times since the one before', async () => {
+test('each sample has the current counters and the latencies since the previous sample', async () => {
   const root = server.root();
   const [first] = await samples(1);
   await root.all('CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY)');
@@ -39,7 +39,7 @@ test('each sample has the figures of its moment, and the times since the one bef
   assert.equal(third!.writes_total, second!.writes_total);
 });
 
-test('without a log file the newest lines can be read all the same', async () => {
+test('recent log lines can be read without a log file', async () => {
   const root = server.root();
   await root.ok('SELECT count(*) AS counted FROM generate_series(1, 3000000) AS t(n) WHERE n % 7 = 3');
   const lines = await root.objects("SELECT level, message FROM system.server_logs WHERE target = 'slow'");
@@ -47,7 +47,7 @@ test('without a log file the newest lines can be read all the same', async () =>
     level === 'WARN' && /AS counted FROM generate_series/.test(String(message))));
 });
 
-test('they are not for everybody', async () => {
+test('ordinary users cannot read system.stats_history', async () => {
   const bob = await server.createUser('bob', 'user');
   await bob.fail('SELECT * FROM system.stats_history', 'PERMISSION_DENIED');
 });

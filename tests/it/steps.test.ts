@@ -1,5 +1,6 @@
-// Joins and subqueries as they run (docs/queries.md): how many rows they read, what happens when a budget is spent, and
-// that all their tables are of one moment. postgres_ways.test.ts compares their answers with PostgreSQL's.
+// Tests the native execution of joins and subqueries (docs/queries.md): how many rows they read, what happens when the
+// budget is exceeded, and that all tables are read from one snapshot. postgres_access_paths.test.ts compares their
+// results with PostgreSQL's.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -9,7 +10,7 @@ import { Server } from './lib/server.js';
 import { PASSWORD, Wire } from './lib/wire.js';
 
 let server: Server;
-let native: Server; // never turns to DuckDB
+let native: Server; // never falls back to DuckDB
 let db: Client;
 
 const tables = `
@@ -38,7 +39,7 @@ const connect = () => Wire.connect(server, { user: 'ada', password: PASSWORD });
 const lastChild = (order: string) => `SELECT p.id, c.id AS last FROM parents p JOIN LATERAL
   (SELECT id FROM children WHERE parent = p.id ORDER BY id DESC LIMIT 1) c ON true ORDER BY ${order} LIMIT 5`;
 
-test('each step says what it has done', async () => {
+test('EXPLAIN ANALYZE reports the work of each step', async () => {
   const plan = await analyze(lastChild('p.id'));
   assert.match(plan, /Step 1: default\.parents AS p \(5 of 5 rows.*, \d+\.\d{3} ms\)/);
   assert.match(plan, /Step 2: query AS c, for each row \(5 of 5 rows, asked 5 times/);
@@ -47,7 +48,7 @@ test('each step says what it has done', async () => {
   assert.equal(rowsRead(plan), 10);
 });
 
-test('rows that cannot be among the first are not joined', async () => {
+test('rows that cannot be within the LIMIT are not joined', async () => {
   assert.deepEqual(await db.rows(lastChild('p.rank')),
     [['1000', '4999'], ['679', '4678'], ['358', '4357'], ['37', '4036'], ['716', '4715']]);
   const plan = await analyze(lastChild('p.rank'));
@@ -63,16 +64,17 @@ test('a table without an index is read a few times, not for each outer row', asy
     assert.equal(await native.root().value(sql), answer);
     const plan = await analyze(sql, native.root());
     assert.match(plan, /read whole and kept/);
-    assert.ok(rowsRead(plan) <= 100_000, plan); // scans of vectors are cheap, and are repeated longer
+    // vectorized scans are cheap, so more of them run before the table is materialized
+    assert.ok(rowsRead(plan) <= 100_000, plan);
   }
 });
 
-test('keeping a table does not fail for a row that nobody asks for', async () => {
+test('materializing a table does not raise an error for a row that the join never uses', async () => {
   assert.equal(await native.root().value(`SELECT count(*) FROM parents p LEFT JOIN children c
     ON c.loose = p.id AND 10 / (c.loose - 1000) < 5 WHERE p.id <= 100`), '500');
 });
 
-test('a subquery that hoped for its LIMIT in vain begins with another table', async () => {
+test('a subquery that does not reach its LIMIT early is restarted from another table', async () => {
   const sql = `SELECT (SELECT c.id FROM children c JOIN parents p ON p.id = c.parent
     WHERE p.rank + 0 = 0 AND c.id + 0 > 4000 ORDER BY c.id LIMIT 1)`;
   assert.equal(await native.root().value(sql), '4999');
@@ -80,21 +82,22 @@ test('a subquery that hoped for its LIMIT in vain begins with another table', as
   assert.ok(rowsRead(plan) < 5000, plan);
 });
 
-test('groups over a large table are native as long as few rows pass the filter', async () => {
+test('grouping over a large table runs natively if few rows pass the filter', async () => {
   await db.all(`CREATE TABLE events (id BIGINT PRIMARY KEY, n BIGINT);
     INSERT INTO events SELECT g, g FROM generate_series(1, 12000) AS t(g)`);
   const upTo = (n: number) => `SELECT n % 2, count(*) FROM events WHERE n <= ${n} GROUP BY 1`;
-  await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/)); // once it is in memory
+  await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/)); // once the table is cached
   assert.match(await analyze(upTo(12000)), /Gave up, then DuckDB/);
   assert.deepEqual(sorted(await db.rows(upTo(12000))), ['0,6000', '1,6000']);
 });
 
-// Every child has the same kind, which no guess expects. One row comes early, and one after the budget has ended.
+// Every child has the same kind, which the planner's estimates do not expect. One result row is found early, and one
+// after the budget is exceeded.
 const skewed = `SELECT p.id, c.id AS child FROM parents p LEFT JOIN children c ON c.kind = p.rank * 0
   WHERE p.id <= 50 AND (c.id + p.id = 2 OR c.id + p.id >= 5050 OR c.id IS NULL)`;
 const sorted = (rows: unknown[][]) => rows.map(String).sort();
 
-test('DuckDB starts over when the budget is spent, and no row comes twice', async () => {
+test('a query that exceeds its budget restarts in DuckDB without returning a row twice', async () => {
   const before = await givenUp();
   assert.deepEqual(sorted(await db.rows(skewed)), ['1,1', '50,5000']);
   assert.equal(await givenUp(), before + 1);
@@ -102,7 +105,7 @@ test('DuckDB starts over when the budget is spent, and no row comes twice', asyn
   assert.match(server.log(), /gave up natively, then DuckDB: SELECT p\.id/);
 });
 
-test('it does so inside a transaction, over its changes, and inside a write', async () => {
+test("the fallback to DuckDB sees a transaction's changes, and works inside a write", async () => {
   const c = await connect();
   await c.ask('CREATE TABLE found (id BIGINT PRIMARY KEY, child BIGINT)');
   const before = await givenUp();
@@ -121,19 +124,19 @@ test('a deep recursion is not handed to DuckDB, which reads the table for each l
   assert.match(await analyze(chain), /Not taken: DuckDB/);
 });
 
-test('a sequence is moved once for each row', async () => {
+test('a sequence advances once for each row', async () => {
   await db.ok('CREATE TABLE numbered (id BIGSERIAL PRIMARY KEY)');
   const rows = await db.rows(skewed.replace('p.id, c.id AS child', "nextval('numbered_id_seq')"));
   assert.deepEqual(sorted(rows), ['1', '2']);
 });
 
-test('a long join ends at its timeout', async () => {
+test('a long join is canceled by the statement timeout', async () => {
   const reply = await db.sql(`SET statement_timeout = 50;
     SELECT nextval('numbered_id_seq') FROM children a, children b, children c WHERE a.id + b.id + c.id < 0`);
   assert.match(JSON.stringify(reply), /timeout|timed out/i);
 });
 
-test('all tables are read at one moment', async () => {
+test('all tables are read from one snapshot', async () => {
   await db.all(`
     CREATE TABLE here (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'USER');
     CREATE TABLE there (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED');
@@ -155,7 +158,7 @@ test('all tables are read at one moment', async () => {
   await mover;
 });
 
-test('a transaction rests on every table of a join', async () => {
+test('the read set of a transaction includes every table of a join', async () => {
   const first = await db.post('/v1/api/sql', { keep_transaction: true, sql: `BEGIN;
     SELECT (SELECT n FROM there WHERE id = h.id) FROM here h WHERE id = 1; INSERT INTO found VALUES (7, 7)` });
   const { transaction_id } = await first.json() as { transaction_id: string };
@@ -164,7 +167,7 @@ test('a transaction rests on every table of a join', async () => {
   assert.match(await commit.text(), /could not serialize access/);
 });
 
-test('streams and system tables are steps too', async () => {
+test('STREAM and system tables can be joined natively', async () => {
   await db.all(`CREATE TABLE typing (id BIGINT PRIMARY KEY, parent BIGINT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
     INSERT INTO typing SELECT g, g * 2 FROM generate_series(1, 50) AS t(g)`);
   const sql = `SELECT count(t.id), count(s.table_name) FROM parents p LEFT JOIN typing t ON t.parent = p.id
@@ -173,13 +176,13 @@ test('streams and system tables are steps too', async () => {
   assert.ok(rowsRead(await analyze(sql)) < 500);
 });
 
-test('policies guard every step, and a plan does not tell how many rows they hide', async () => {
+test('policies apply to every step, and a plan does not reveal how many rows they hide', async () => {
   const bob = await server.createUser('bob');
   await db.all(`CREATE TABLE posts (id BIGINT PRIMARY KEY, owner TEXT, answers BIGINT) WITH (TYPE = 'SHARED');
     CREATE POLICY own ON posts FOR SELECT USING (owner = CURRENT_USER());
     INSERT INTO posts SELECT g, CASE g % 10 WHEN 0 THEN 'bob' ELSE 'eve' END, g - 5 - g % 20 / 2
     FROM generate_series(1, 300) AS t(g)`);
-  // Posts 10, 30 .. answer bob's own; 20, 40 .. answer eve's.
+  // Posts 10, 30, ... reply to bob's own posts; posts 20, 40, ... reply to eve's.
   const sql = `SELECT count(*), count(q.id), sum((SELECT count(*) FROM posts WHERE answers = p.id))
     FROM posts p LEFT JOIN posts q ON q.id = p.answers`;
   assert.deepEqual(await bob.rows(sql), [['30', '14', '14']]);

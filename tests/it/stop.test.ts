@@ -1,5 +1,5 @@
-// A server that is told to stop in the middle of everything: writes, flushes, compactions, backups, queries, live
-// queries that are run again.
+// Tests shutting down the server while writes, flushes, compactions, backups, queries and re-evaluated live queries are
+// running.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request, type IncomingMessage } from 'node:http';
@@ -9,9 +9,9 @@ import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
-test('ends in order, whatever goes on', { timeout: 180_000 }, async () => {
+test('the server shuts down cleanly under any load', { timeout: 180_000 }, async () => {
   const random = seeded('stop');
-  const server = await Server.start(); // its stop() fails unless the server ends with 0
+  const server = await Server.start(); // stop() throws unless the server exits with status 0
   const root = server.root();
   await root.all("CREATE NAMESPACE s; CREATE TABLE s.t (id BIGINT PRIMARY KEY, v TEXT, n INT) " +
     "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:500'); CREATE INDEX t_n ON s.t (n)");
@@ -31,7 +31,7 @@ test('ends in order, whatever goes on', { timeout: 180_000 }, async () => {
     let on = true;
     const clients = statements.map(async (statement) => {
       while (on) {
-        await root.sql(statement()).catch(() => sleep(1)); // it is gone: others need the processor
+        await root.sql(statement()).catch(() => sleep(1)); // the server is down; avoid a busy loop
       }
     });
     const socket = await Socket.open(root);
@@ -50,20 +50,20 @@ test('ends in order, whatever goes on', { timeout: 180_000 }, async () => {
   await server.stop();
 });
 
-/** A POST of which only the beginning arrives. */
+/** Sends only the beginning of a POST request's body, and returns the status and body of the response. */
 async function postHalf(client: Client, path: string, type: string, begin: string): Promise<[number, string]> {
   const sent = request(client.url + path, {
     method: 'POST',
     headers: { authorization: `Bearer ${client.token}`, 'content-type': type, 'content-length': 1_000_000 },
   });
-  sent.on('error', () => undefined); // the rest is not wanted
+  sent.on('error', () => undefined); // the server closes the connection before the body is complete
   sent.write(begin);
   const [answer] = await once(sent, 'response') as [IncomingMessage];
   const text = Buffer.concat(await answer.toArray()).toString();
   return [answer.statusCode!, text];
 }
 
-test('whoever waits for an answer is told to come again', { timeout: 60_000 }, async () => {
+test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async () => {
   const server = await Server.start();
   const root = server.root();
   await root.all(`CREATE NAMESPACE s; CREATE TOPIC s.news; CREATE TABLE s.t (id BIGINT PRIMARY KEY, f FILE);
@@ -87,9 +87,9 @@ test('whoever waits for an answer is told to come again', { timeout: 60_000 }, a
   const begun = Date.now();
   assert.match(String((await asked.poll)[1]), /shutting down/);
   assert.ok(Date.now() - begun < 8000, 'who only waits is not waited for');
-  // The server gives the others ten seconds, in which the endless statements would only use the processors.
+  // The server waits ten seconds for the other requests. Suspend it, so that the endless statements use no CPU time.
   process.kill(server.pid, 'SIGSTOP');
-  await sleep(9000); // most of that time
+  await sleep(9000); // most of the ten seconds
   process.kill(server.pid, 'SIGCONT');
   await stopped;
   for (const [what, answer] of Object.entries(asked)) {

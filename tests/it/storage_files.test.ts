@@ -1,4 +1,4 @@
-// Files in storages: COPY .. TO STORAGE, and read_parquet, read_csv and read_json from there.
+// Tests data files in storages: COPY .. TO STORAGE, and reading them with read_parquet, read_csv and read_json.
 import assert from 'node:assert/strict';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -30,7 +30,7 @@ describe('files in storages', { concurrency: false }, () => {
   after(() => server.stop());
 
   for (const ending of ['parquet', 'csv', 'csv.gz', 'tsv', 'json', 'jsonl.zst']) {
-    test(`rows go into ${ending} and come back as they were`, async () => {
+    test(`rows survive a round trip through ${ending}`, async () => {
       const reader = `read_${ending.startsWith('j') ? 'json' : ending === 'parquet' ? ending : 'csv'}`;
       const name = `back_${ending.replace('.', '_')}`;
       assert.equal((await root.ok(`COPY s.t TO STORAGE 'lake' 'all/t.${ending}'`)).message, 'Copied 3 row(s)');
@@ -40,7 +40,7 @@ describe('files in storages', { concurrency: false }, () => {
     });
   }
 
-  test('a file takes its place whole or not at all', async () => {
+  test('a file is replaced atomically', async () => {
     const copy = (rows: string, more = '') => `COPY (${rows}) TO STORAGE 'lake' 'place/p.csv' ${more}`;
     await root.ok(copy('SELECT 1 AS a'));
     await root.fail(copy('SELECT 2 AS a'), 'SQL_EXECUTION_ERROR', /there is a file 'place\/p.csv' in storage 'lake'/);
@@ -55,7 +55,7 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')).filter((f) => f.startsWith('files-')), []);
   });
 
-  test('of two that write one file one does, and a crash leaves none', async () => {
+  test('only one of several concurrent writers of a file succeeds, and a crash leaves no partial file', async () => {
     const slow = (to: string, rows: number) =>
       `COPY (SELECT i FROM generate_series(1, ${rows}) AS g(i)) TO STORAGE 'lake' 'race/${to}.parquet'`;
     const replies = await Promise.all([1, 2, 3].map(() => root.sql(slow('r', 300_000))));
@@ -72,7 +72,7 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(readdirSync(temporary), []);
   });
 
-  test('COPY .. FROM STORAGE fills a table', async () => {
+  test('COPY .. FROM STORAGE loads a table', async () => {
     await root.ok(`CREATE TABLE s.into (${columns}) WITH (TYPE = 'SHARED')`);
     for (const ending of ['csv', 'tsv', 'json', 'parquet']) {
       assert.equal((await root.ok(`COPY s.into FROM STORAGE 'lake' 'all/t.${ending}'`)).row_count, 3, ending);
@@ -87,7 +87,7 @@ describe('files in storages', { concurrency: false }, () => {
     await root.fail("COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)", 'INVALID_SQL', /is for COPY .. TO/);
   });
 
-  test('every digit of a decimal arrives, or the file is refused', async () => {
+  test('decimals keep every digit, or the file is rejected', async () => {
     const wanted = [['1', '1234567890123456789012345678.0123456789'], ['2', '0.1000000000']];
     await root.all('CREATE TABLE s.exact (id BIGINT PRIMARY KEY, price DECIMAL(38, 10))');
     for (const ending of ['csv', 'json', 'jsonl', 'parquet']) {
@@ -105,7 +105,7 @@ describe('files in storages', { concurrency: false }, () => {
       /column "price" has decimals of 40 digits: there are at most 38/);
   });
 
-  test('options are what the file gets, or an error', async () => {
+  test('options are applied to the file, and invalid ones are rejected', async () => {
     const copy = (path: string, options: string) =>
       `COPY (SELECT 1 AS a, 'x;y' AS b) TO STORAGE 'lake' 'o/${path}' ${options}`;
     await root.ok(copy('a.csv', "WITH (FORMAT csv, HEADER, DELIMITER ';')"));
@@ -129,7 +129,7 @@ describe('files in storages', { concurrency: false }, () => {
     }
   });
 
-  test('several files are one table', async () => {
+  test('a pattern reads several files as one table', async () => {
     for (const month of ['01', '02', '12']) {
       const rows = `SELECT ${Number(month)} AS id, 'm${month}' AS label`;
       await root.ok(`COPY (${rows}) TO STORAGE 'lake' '2026/${month}/m.parquet'`);
@@ -151,7 +151,7 @@ describe('files in storages', { concurrency: false }, () => {
       /the query has 3 columns for 1/);
   });
 
-  test('nested values are JSON, and 128-bit numbers decimals', async () => {
+  test('nested values are read as JSON, and 128-bit numbers as decimals', async () => {
     mkdirSync(join(lake, 'n'), { recursive: true });
     writeFileSync(join(lake, 'n/n.jsonl'), '{"id":1,"tags":["a","b"],"who":{"name":"x"}}\n{"id":2}\n');
     assert.deepEqual(
@@ -162,7 +162,7 @@ describe('files in storages', { concurrency: false }, () => {
     assert.notEqual(schema![0].data_type, 'Text');
   });
 
-  test('are for dba and system in their own name', async () => {
+  test('only dba and system roles can access files, and not through EXECUTE AS USER', async () => {
     const read = "SELECT * FROM read_csv(STORAGE 'lake', 'o/a.csv')";
     const copy = "COPY (SELECT 1 AS a) TO STORAGE 'lake' 'role.csv'";
     const clients = [await server.createUser('ann'), await server.createUser('work', 'service')];
@@ -180,7 +180,7 @@ describe('files in storages', { concurrency: false }, () => {
     await root.fail(`SUBSCRIBE TO ${read}`, undefined, /subscription cannot have read_csv/);
   });
 
-  test('nothing else of DuckDB reads or writes files', async () => {
+  test("DuckDB's other file functions are not available", async () => {
     for (const from of ["read_text('/etc/passwd')", "read_blob('/etc/passwd')", "glob('/*')",
       "read_csv('/etc/passwd')", "read_parquet('/etc/passwd')", "read_csv_auto('/etc/passwd')",
       "parquet_metadata('x')", "sniff_csv('/etc/passwd')", "read_json_auto('x')", "read_ndjson(STORAGE 'lake', 'x')",

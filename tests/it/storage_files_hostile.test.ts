@@ -1,4 +1,5 @@
-// Files in storages that are damaged, lie where the server keeps its own, or in a bucket that gives trouble.
+// Tests data files in storages with hostile input: corrupt files, paths that lead to the server's own files, and a
+// bucket that becomes unreachable.
 import assert from 'node:assert/strict';
 import {mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
@@ -15,7 +16,7 @@ const env = {
 const quote = (value: unknown) =>
     `'${(typeof value === 'string' ? value : JSON.stringify(value)).replaceAll("'", "''")}'`;
 
-describe('files in storages that are not what they should be', {concurrency : false}, () => {
+describe('hostile files and paths in storages', {concurrency : false}, () => {
     const dir = makeStorageDir();
     const lake = join(dir, 'lake');
     let server: Server;
@@ -29,7 +30,7 @@ describe('files in storages that are not what they should be', {concurrency : fa
 
     const tidy = () => assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')).filter((f) => /^files-/.test(f)), []);
 
-    test('no path leads out of the storage', async () => {
+    test('no path can escape the storage', async () => {
         writeFileSync(join(dir, 'secret.csv'), 'a\n1\n');
         mkdirSync(join(lake, 'deep'), {recursive : true});
         symlinkSync(join(dir, 'secret.csv'), join(lake, 'link.csv'));
@@ -46,12 +47,12 @@ describe('files in storages that are not what they should be', {concurrency : fa
         await root.fail(
             "SELECT * FROM read_csv(STORAGE 'lake', '*x*x*x*x*x*y*.csv')", 'INVALID_INPUT', /too many stars/);
         await root.ok(
-            "COPY (SELECT 2 AS a) TO STORAGE 'lake' 'link.csv' (OVERWRITE)"); // the link goes, not what it names
+            "COPY (SELECT 2 AS a) TO STORAGE 'lake' 'link.csv' (OVERWRITE)"); // replaces the link, not its target
         assert.equal(readFileSync(join(dir, 'secret.csv'), 'utf8'), 'a\n1\n');
         tidy();
     });
 
-    test("no path leads to the server's own files, through whatever storage", async () => {
+    test("the server's own files cannot be reached through any storage", async () => {
         const ann = await server.createUser('ann');
         await root.all("CREATE NAMESPACE own; CREATE TABLE own.t (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')");
         await ann.ok('INSERT INTO own.t VALUES (1)');
@@ -91,7 +92,7 @@ describe('files in storages that are not what they should be', {concurrency : fa
         tidy();
     });
 
-    test('a damaged file ends with an error, not the server', async () => {
+    test('a corrupt file causes an error, not a crash', async () => {
         const random = new Random(7);
         await root.ok(`COPY (SELECT i AS id, 'name ' || i AS name, ARRAY[i, i + 1] AS l, i * 1.5 AS d FROM
       generate_series(1, 5000) AS g(i)) TO STORAGE 'lake' 'good.parquet'`);
@@ -121,7 +122,7 @@ describe('files in storages that are not what they should be', {concurrency : fa
         tidy();
     });
 
-    test('a bucket is read and written like a folder, and its secret stays in it', async () => {
+    test('a bucket can be read and written like a directory, and its credentials are never shown', async () => {
         const store: ObjectStore = await startS3();
         await root.ok(`CREATE STORAGE far TYPE s3 BUCKET ${quote(`${store.bucket}/far`)} CREDENTIALS ` +
                       `${quote(store.credentials)} CONFIG ${quote(store.config)}`);

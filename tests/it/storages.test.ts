@@ -1,4 +1,4 @@
-// Remote storages: the suite that every store has to pass, and the statements about them.
+// Tests remote storages: the conformance suite that every object store must pass, and the SQL statements for storages.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -23,7 +23,7 @@ const create = (id: string, s: ObjectStore, credentials = s.credentials) =>
 const check = async (client: Client, id: string): Promise<Row> =>
   (await client.objects(`STORAGE CHECK ${id} EXTENDED`))[0];
 
-// tests/unit/blob/test_store.c against this store
+// Runs the tests of tests/unit/blob/test_store.c against this store.
 async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
   const env = {
     ...process.env,
@@ -60,9 +60,9 @@ for (const [type, start] of Object.entries(kinds)) {
       await store.stop();
     });
 
-    it('passes the suite of object stores', () => runSuite(store));
+    it('passes the conformance suite for object stores', () => runSuite(store));
 
-    it('is made, checked, altered and dropped, and keeps its credentials to itself', async () => {
+    it('can be created, checked, altered and dropped, and never reveals its credentials', async () => {
       const root = server.root();
       await root.ok(create('cold', store));
       const { status, readable, writable, listable, deletable, total_bytes, error } = await check(root, 'cold');
@@ -86,7 +86,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.ok('DROP STORAGE cold');
     });
 
-    it('takes a backup and gives it back', async () => {
+    it('stores a backup that can be restored', async () => {
       const root = server.root();
       const run = async (sql: string) => {
         const job = await ended(root, jobOf(await root.message(sql))!);
@@ -167,7 +167,7 @@ for (const [type, start] of Object.entries(kinds)) {
       });
     }
 
-    it('is refused with credentials or a bucket that do not work', async () => {
+    it('cannot be created with wrong credentials, a missing bucket or an unknown option', async () => {
       const root = server.root();
       const wrong = await root.sql(create('bad', store, store.wrong));
       assert.match(wrong.error?.message ?? '', /Storage connectivity check failed/);
@@ -181,7 +181,7 @@ for (const [type, start] of Object.entries(kinds)) {
 }
 
 describe('storages', () => {
-  it('goes on with another token when Google withdraws one', async () => {
+  it('a GCS storage requests a new token when Google revokes one', async () => {
     const store = await startGcs();
     store.gcs.withdrawEvery = 500;
     await runSuite(store, true);
@@ -190,7 +190,7 @@ describe('storages', () => {
     await store.stop();
   });
 
-  it('needs a secret, and the same one ever after', async () => {
+  it('credentials require a secret, and cannot be read with a different one', async () => {
     const store = await startGcs();
     const server = await Server.start();
     const without = await server.root().sql(create('cold', store));
@@ -216,7 +216,7 @@ describe('storages', () => {
     await second.stop();
   });
 
-  it('refuses addresses that everybody on the way could read', async () => {
+  it('insecure endpoints are rejected', async () => {
     const server = await Server.start({ env: secret });
     const root = server.root();
     const credentials = { access_key_id: 'a', secret_access_key: 'b' };

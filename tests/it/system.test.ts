@@ -1,5 +1,5 @@
-// system.*, dba.* and information_schema.*: every relation with its columns, types and NOT NULLs; what is in them while
-// things happen; what they keep from whom. The log of slow statements.
+// Tests system.*, dba.* and information_schema.*: the columns, types and NOT NULL flags of every relation, their
+// contents while the server is active, and their access restrictions. Also tests the slow statement log.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,7 +8,7 @@ import type { Client } from './lib/http.js';
 import { eventually, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-// T text, I int, S smallint, B bigint, TS timestamp, J json, Bo boolean, D double, F float; ! NOT NULL; * of the key.
+// Abbreviations of column types. In the lists below, ! marks NOT NULL and * marks a primary key column.
 const types: Record<string, string> = {
   T: 'Text', I: 'Int', S: 'SmallInt', B: 'BigInt', TS: 'Timestamp', J: 'Json', Bo: 'Boolean', D: 'Double', F: 'Float',
 };
@@ -141,7 +141,7 @@ after(async () => {
   await server.stop();
 });
 
-// Long enough to be looked at meanwhile, not long enough to be a nuisance.
+// Returns a query that runs long enough to be observed, but does not slow down the test much.
 const slow = (literal: string, n: number): string =>
   `SELECT COUNT(*) FROM s.t a, s.t b, s.t c WHERE a.id < ${n} AND b.id < 300 AND c.id < 300 AND a.v || b.v || ` +
   `c.v = '${literal}'`;
@@ -160,7 +160,7 @@ describe('columns', () => {
     });
   }
 
-  test('every relation that is listed can be read, with rows that keep their NOT NULLs', async () => {
+  test('every listed relation can be read, and its NOT NULL columns contain no NULLs', async () => {
     const listed = await root.rows(
       "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'SYSTEM VIEW'");
     assert.ok(listed.length >= 29);
@@ -173,9 +173,9 @@ describe('columns', () => {
     }
   });
 
-  test('figures', async () => {
+  test('system.stats has the expected metrics', async () => {
     for (let id = 0; id < 20; id++) {
-      await root.rows(`SELECT v FROM s.t WHERE id = ${id}`); // each loop has a cache
+      await root.rows(`SELECT v FROM s.t WHERE id = ${id}`); // each event loop has its own plan cache
     }
     const found =
       new Map((await root.rows('SELECT metric_name, metric_value FROM system.stats')) as [string, string][]);
@@ -188,8 +188,8 @@ describe('columns', () => {
   });
 });
 
-describe('what happens', { concurrency: false }, () => {
-  test('the job that DROP TABLE names comes to its end', async () => {
+describe('activity', { concurrency: false }, () => {
+  test('the cleanup job of DROP TABLE completes', async () => {
     await root.message("CREATE TABLE s.gone (id BIGINT PRIMARY KEY) WITH (TYPE='SHARED')");
     await root.message('INSERT INTO s.gone VALUES (1), (2)');
     const message = await root.message('DROP TABLE s.gone');
@@ -205,7 +205,7 @@ describe('what happens', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT status FROM system.job_nodes WHERE job_id = '${id}'`), 'completed');
   });
 
-  test('transactions that run', { timeout: 60_000 }, async () => {
+  test('system.transactions lists running transactions', { timeout: 60_000 }, async () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
     const seen = new Map<unknown, Record<string, unknown>>();
     // The transactions can finish while the test is paused.
@@ -220,7 +220,7 @@ describe('what happens', { concurrency: false }, () => {
         for (const row of await root.objects('SELECT * FROM system.transactions')) {
           seen.set(row.state, row);
         }
-        await sleep(10); // between two looks
+        await sleep(10); // polling interval
       }
       for (const reply of await Promise.all(running)) {
         assert.equal(reply.status, 'success', reply.error?.message);
@@ -253,7 +253,7 @@ describe('what happens', { concurrency: false }, () => {
       "SELECT metric_value FROM system.stats WHERE metric_name = 'slow_statements_total'")) > 0);
   });
 
-  test('one that fails is logged too, and quick ones are not', { timeout: 60_000 }, async () => {
+  test('a slow statement that fails is logged, and fast statements are not', { timeout: 60_000 }, async () => {
     const begun = performance.now();
     await root.ok('SELECT 1 AS quick_statement');
     const wasQuick = performance.now() - begun < 300;
@@ -267,7 +267,7 @@ describe('what happens', { concurrency: false }, () => {
   });
 });
 
-describe('who sees what', () => {
+describe('visibility', () => {
   before(async () => {
     await root.message("CREATE VIEW s.w AS SELECT id FROM s.t WHERE v = 'Only-For-Admins'");
     await root.message(
@@ -275,7 +275,7 @@ describe('who sees what', () => {
         `'{"key":"Very-Secret-1"}' CONFIG '{"k":"Config-2"}'`,
     );
   });
-  test('listings for everyone leave out what is for administrators', async () => {
+  test('listings hide details that only administrators may see', async () => {
     for (const sql of ['SHOW TABLES', 'SHOW TABLES IN s', 'SHOW STORAGES', 'SHOW INDEXES', 'SHOW NAMESPACES',
       'SELECT * FROM information_schema.views']) {
       const text = JSON.stringify((await ann.ok(sql)).rows);
@@ -285,14 +285,14 @@ describe('who sees what', () => {
     const storages = JSON.stringify(await root.rows('SHOW STORAGES'));
     assert.ok(storages.includes('Config-2') && !storages.includes('Very-Secret-1'));
   });
-  test('nobody finds another user in information_schema', async () => {
+  test('information_schema does not reveal other users', async () => {
     await server.createUser('zebulon', 'user');
     for (const name of ['tables', 'columns', 'schemata', 'views', 'table_constraints', 'key_column_usage',
       'check_constraints']) {
       assert.ok(!JSON.stringify(await ann.rows(`SELECT * FROM information_schema.${name}`)).includes('zebulon'), name);
     }
   });
-  test('SHOW STATS counts what the caller has, in memory too', async () => {
+  test("SHOW STATS counts only the caller's rows, including those in memory", async () => {
     await root.message("CREATE TABLE s.st (v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=600)");
     await root.message(`INSERT INTO s.st VALUES ('${'x'.repeat(1000)}'), ('b')`);
     const of = async (client: Client, table: string) => (await client.objects(`SHOW STATS FOR TABLE ${table}`))[0]!;
@@ -303,7 +303,7 @@ describe('who sees what', () => {
     assert.ok(Number(mine.memory_bytes) > 1000 && Number(mine.memory_bytes) < 2000);
     assert.deepEqual([(await of(ann, 's.st')).logical_rows, (await of(ann, 's.st')).memory_bytes], ['0', '0']);
   });
-  test('system relations and the tables of dba are refused, by any way', async () => {
+  test('ordinary users cannot read restricted system and dba relations, even in subqueries', async () => {
     const open = ['system.namespaces', 'system.queries', 'system.requests', 'system.sessions', 'system.topic_queries',
       'system.user_stats', 'system.quotas'];
     for (const relation of Object.keys(expected).filter(
@@ -321,7 +321,7 @@ describe('who sees what', () => {
   });
 });
 
-test('a setting has its default and its variable beside it', async () => {
+test("system.settings shows each setting's default and environment variable", async () => {
   const settings = new Map((await root.objects('SELECT * FROM system.settings')).map((row) => [row.name, row]));
   const slow = settings.get('logging.slow_statement_ms')!;
   assert.deepEqual([slow.value, slow.default_value], ['300', '1000']);
@@ -331,7 +331,7 @@ test('a setting has its default and its variable beside it', async () => {
 });
 
 describe('samples of dba.stats', () => {
-  test('are there when they are asked for, old ones go', { timeout: 60_000 }, async () => {
+  test('are written when enabled, and old ones are deleted', { timeout: 60_000 }, async () => {
     const sampling =
       await Server.start({ config: { 'retention.enable_dba_stats': true, 'retention.dba_stats_retention_days': 1 } });
     try {
@@ -351,7 +351,7 @@ describe('samples of dba.stats', () => {
         await admin.value("SELECT metric_unit FROM dba.stats WHERE metric_name = 'memory_rss_bytes' LIMIT 1"), 'bytes');
       await admin.message('DROP TABLE dba.stats');
       await sampling.restart();
-      await sleep(1500); // the first sample comes after a second
+      await sleep(1500); // the first sample is taken after one second
       assert.equal(
         await admin.value(
           "SELECT count(*) FROM information_schema.tables WHERE table_schema = 'dba' AND table_name = 'stats'"),
@@ -360,7 +360,7 @@ describe('samples of dba.stats', () => {
       await sampling.stop();
     }
   });
-  test('are not there when they are not', async () => {
+  test('are not written when disabled', async () => {
     assert.equal(await root.value('SELECT count(*) FROM dba.stats'), '0');
   });
 });

@@ -1,7 +1,6 @@
-// A text index changes how fast an answer comes, never the answer: random texts, changes, searches, flushes,
-// compactions, restarts and kills, each answer compared with that of a scan. And it takes rows in by itself, for each
-// user apart.
-// KL_IT_SEED repeats a run.
+// Checks that a text index never changes a query's result. With random strings, writes, searches, flushes, compactions,
+// restarts and crashes, each result is compared with that of a scan. Also checks that rows are indexed automatically,
+// and separately for each user. KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { compact, flush } from './lib/cold.js';
@@ -28,7 +27,7 @@ const searches = ['invoice', 'rare', 'invoice draft', 'rare or x2', '"sent invoi
   'the', 'univers*', 'universi* 30', 'r* -rare', 'café', 'nothing', '', 'sett*', 'runn*',
   'running*', 'run*', 'cafe', 'caf*', 'resume', 'résumé', 'résum*', 'invoices*'];
 
-// The rows that EXPLAIN ANALYZE counts.
+// Runs a search through the text index, and returns the number of rows read according to EXPLAIN ANALYZE.
 async function looked(table: string, search: string): Promise<number> {
   const sql = `EXPLAIN ANALYZE SELECT id FROM ${table} WHERE body @@ '${search}'`;
   const plan = (await server.root().rows(sql)).join('\n');
@@ -52,7 +51,7 @@ async function change(r: Random, who: Client): Promise<void> {
     await compact(server.root(), 'x.t');
   }
 }
-// IS TRUE hides the search from the index.
+// Compares a random search with the same search wrapped in IS TRUE, which prevents the use of the index.
 async function compare(r: Random, who: Client): Promise<void> {
   const column = r.pick(['title', 'body']);
   const words = `'${r.pick(searches)}'`;
@@ -66,7 +65,7 @@ async function compare(r: Random, who: Client): Promise<void> {
     `${column} @@ ${search}${more}${order}`);
 }
 
-test('answers are those of a scan', async () => {
+test('searches with the index return the same rows as a scan', async () => {
   const r = seeded('text index');
   const users = [server.root(), await server.createUser('ann')];
   for (let i = 0; i < scaled(40); i++) {
@@ -83,7 +82,7 @@ test('answers are those of a scan', async () => {
   await eventually(async () => assert.ok(await looked('x.t', 'nothing') <= 256));
 });
 
-test('what is searched is indexed, for each user', async () => {
+test('searched rows are indexed automatically, separately for each user', async () => {
   const root = server.root();
   const [ann, eve] = [await server.createUser('anne'), await server.createUser('eve')];
   await root.all(`CREATE TABLE x.u (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
@@ -102,7 +101,7 @@ test('what is searched is indexed, for each user', async () => {
   assert.deepEqual(await found(eve), []);
 });
 
-test('a word that is longer than the index keeps it is found by its beginning', async () => {
+test('a word that is truncated in the index is found in full and by prefix', async () => {
   const root = server.root();
   const long = 'a'.repeat(159);
   await root.all(`CREATE TABLE x.long (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
@@ -116,7 +115,7 @@ test('a word that is longer than the index keeps it is found by its beginning', 
   assert.deepEqual(await root.rows(search, ['b'.repeat(3000)]), []);
 });
 
-test('rows that were archived before anybody searched are indexed too', async () => {
+test('rows that were archived before the index was created are indexed', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.archived (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     INSERT INTO x.archived SELECT i, CASE WHEN i % 500 = 0 THEN 'a rare one' ELSE 'an invoice' END
@@ -127,7 +126,7 @@ test('rows that were archived before anybody searched are indexed too', async ()
   assert.deepEqual(await root.rows(`SELECT id FROM x.archived WHERE body @@ 'rare'`), [[500], [1000], [1500], [2000]]);
 });
 
-test('an index of which most rows are gone is built anew', async () => {
+test('an index is rebuilt when most of its rows have been deleted', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.old (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.old USING text (body);
@@ -141,7 +140,7 @@ test('an index of which most rows are gone is built anew', async () => {
   assert.match(server.log(), /most rows of text index \w+ of x\.old are gone/);
 });
 
-test('archived rows are found until they are gone', async () => {
+test('archived rows are found until they are deleted or updated', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.kept (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.kept USING text (body);
@@ -155,7 +154,7 @@ test('archived rows are found until they are gone', async () => {
   assert.equal(await apples(), '989');
 });
 
-test('a row that is gone hides no archived rows behind it', async () => {
+test('deleted rows do not hide the archived rows after them', async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.gap (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.gap USING text (body);
@@ -166,7 +165,7 @@ test('a row that is gone hides no archived rows behind it', async () => {
   assert.equal(await root.value(`SELECT count(*) FROM x.gap WHERE body @@ 'apple'`), '990');
 });
 
-test('texts that are put together of indexed columns are found by the index', async () => {
+test('the index is used for a concatenation of indexed columns', async () => {
   const access = async (text: string) => {
     const sql = `EXPLAIN SELECT id FROM x.t WHERE to_tsvector('english', ${text}) @@ to_tsquery('rare')`;
     return /Access: ([^:"]*)/.exec(JSON.stringify(await server.root().rows(sql)))![1];
@@ -179,7 +178,7 @@ test('texts that are put together of indexed columns are found by the index', as
   }
 });
 
-test('a beginning that many words of a text have takes room for the texts only', async () => {
+test('a prefix that matches many words needs memory per row, not per word', async () => {
   const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20 } });
   try {
     const root = small.root();
@@ -199,7 +198,7 @@ test('a beginning that many words of a text have takes room for the texts only',
   }
 });
 
-test('a dropped index is gone, and its searches go on', async () => {
+test('searches still work after the index is dropped', async () => {
   const root = server.root();
   const before = await root.rows(`SELECT id FROM x.t WHERE body @@ 'rare' ORDER BY id`);
   assert.match(JSON.stringify(await root.rows('SHOW CREATE TABLE x.t')),
@@ -208,7 +207,7 @@ test('a dropped index is gone, and its searches go on', async () => {
   assert.deepEqual(await root.rows(`SELECT id FROM x.t WHERE body @@ 'rare' ORDER BY id`), before);
 });
 
-test('what an index cannot be is refused', async () => {
+test('invalid text indexes are rejected', async () => {
   const root = server.root();
   await root.fail('CREATE UNIQUE INDEX u ON x.t USING text (body)', undefined, /UNIQUE text index/);
   await root.fail('CREATE INDEX u ON x.t USING text (id)', undefined, /no TEXT/);

@@ -1,5 +1,5 @@
-// Text search: random texts and queries as PostgreSQL 15 answers them, with both executors; live queries with @@; a
-// costly search gives way to others.
+// Tests text search. Random strings and queries must give the same results as in PostgreSQL 15 on both executors. Also
+// covers live queries with @@, and the timeout of an expensive search.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -16,7 +16,7 @@ const text = (r: Random) =>
 function search(r: Random): string {
   const one = () => r.pick(['', '', '', '-']) + (r.chance(0.3) ? `"${text(r)}"` : r.pick(words));
   const all = Array.from({ length: r.range(1, 4) }, one).join(r.pick([' ', ' ', ' or ']));
-  return all.replace(/-(?=\d)/g, ''); // no signs: docs/differences.md
+  return all.replace(/-(?=\d)/g, ''); // signed numbers differ; see docs/differences.md
 }
 function formula(r: Random, depth = 0): string {
   if (depth > 3 || r.chance(0.35)) {
@@ -26,7 +26,7 @@ function formula(r: Random, depth = 0): string {
   const not = () => r.pick(['', '', '', '!']);
   return `${not()}(${formula(r, depth + 1)}) ${op} ${not()}(${formula(r, depth + 1)})`;
 }
-/** Returns a query over so few words that most of its phrases occur, or nearly occur, in a short text. */
+/** Returns a query over so few distinct words that most of its phrases occur, or nearly occur, in a short string. */
 function densePhrase(r: Random, depth = 0): string {
   if (depth > 3 || r.chance(0.25)) {
     return r.pick([...'bcdex']);
@@ -51,7 +51,7 @@ function expressions(r: Random): string[] {
   ];
 }
 
-describe('as PostgreSQL answers', { skip: Postgres.missing() }, () => {
+describe('text search matches PostgreSQL', { skip: Postgres.missing() }, () => {
   let pg: Postgres;
   let reference: PgClient;
   let servers: Server[] = [];
@@ -94,7 +94,7 @@ describe('as PostgreSQL answers', { skip: Postgres.missing() }, () => {
   });
 });
 
-describe('on one server', () => {
+describe('text search in live queries and under a timeout', () => {
   let server: Server;
   let root: Client;
   before(async () => {
@@ -108,7 +108,7 @@ describe('on one server', () => {
     await server.stop();
   });
 
-  test('a live query follows what its rows say', async () => {
+  test('a live query with @@ reports rows that start or stop matching', async () => {
     const socket = await Socket.open(root);
     socket.subscribe('q', `SELECT id, body FROM s.m WHERE body @@ 'invoice -draft'`, {});
     const [, batch] = await socket.take(2, 'q');
@@ -121,7 +121,7 @@ describe('on one server', () => {
     await socket.close();
   });
 
-  test('a search through long texts is stopped at its deadline', async () => {
+  test('a search through long strings is canceled by the statement timeout', async () => {
     await root.ok(`INSERT INTO s.m SELECT i, repeat('lorem ipsum dolor ', 20000) FROM generate_series(10, 200) s(i)`);
     const search = `SELECT count(*) FROM s.m WHERE body @@ '"ipsum lorem"'`;
     const reply = await root.sql(`SET statement_timeout = '50ms'; ${search}`);

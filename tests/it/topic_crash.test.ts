@@ -1,7 +1,10 @@
-// kill -9 under writers and consumers of a topic, again and again. The messages, applied in the order of their offsets,
-// give exactly the tables' rows; offsets have no gap; what was acknowledged is never delivered again; and a message
-// that is answered in the transaction that acknowledges it has one answer at the end.
-// The server is killed at fault points.
+// Repeatedly kills the server, at random times and at fault points, while writers and consumers use a topic. It checks
+// that:
+//
+// - applying the messages in offset order gives exactly the rows of the tables;
+// - offsets have no gaps;
+// - an acknowledged message is never delivered again;
+// - a message whose reply is written in the transaction that acknowledges it gets exactly one reply.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -11,7 +14,8 @@ import { Server, build } from './lib/server.js';
 const kills = scaled(6);
 const partitions = 3;
 const random = seeded('topic crash');
-// After the commit and before the answer; before the commit; between a log's new beginning and the deletion.
+// Fault points: after a commit but before its response, before a commit, and between advancing the start of a topic's
+// log and deleting its old messages.
 const points = ['store.committed', 'store.commit', 'topic.trim'];
 
 const env: Record<string, string> = {};
@@ -37,8 +41,9 @@ after(async () => {
   await server.stop();
 });
 
-// One statement at a time, until the server is gone.
+// the last row id that was assigned
 let made = 0;
+/** Runs random writes, one at a time, until the server dies. */
 async function write(user: Client): Promise<void> {
   const ids: number[] = [];
   for (;;) {
@@ -57,7 +62,7 @@ async function write(user: Client): Promise<void> {
 }
 async function clear(): Promise<void> {
   while ((await root.sql('CLEAR TOPIC c.short').catch(() => undefined))?.status === 'success') {
-    await sleep(random.range(10, 100)); // so that there is something to remove
+    await sleep(random.range(10, 100)); // lets some messages accumulate
   }
 }
 
@@ -90,7 +95,7 @@ async function acknowledge(group: string, consumer_id: string, messages: Message
   }
 }
 
-// Until the server is gone, or (drain) until there is nothing left.
+// Consumes and acknowledges messages until the server dies or, with `drain`, until none are left.
 async function consume(group: string, consumer_id: string, drain = false): Promise<void> {
   for (;;) {
     const before = new Set(acknowledged.get(group));
@@ -107,7 +112,7 @@ async function consume(group: string, consumer_id: string, drain = false): Promi
   }
 }
 
-// The tables as the messages tell it: "user id" -> v.
+// The table's contents according to the messages. Maps "<user> <id>" to the column v.
 const told = new Map<string, number>();
 const next = new Array<number>(partitions).fill(0);
 async function read(): Promise<void> {
@@ -141,7 +146,7 @@ async function check(): Promise<void> {
   short.forEach((m, i) => assert.equal(Number(m.offset), Number(short[0].offset) + i, 'CLEAR leaves no gap'));
 }
 
-test(`${kills} kills`, { timeout: 900_000 }, async () => {
+test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_000 }, async () => {
   // A kill can come before any write has committed, so the required number of messages may need more rounds.
   const tooFew = () => next.reduce((a, b) => a + b) <= 20 * kills;
   for (let kill = 1; kill <= kills || (tooFew() && kill <= kills + 20); kill++) {
@@ -184,7 +189,7 @@ test(`${kills} kills`, { timeout: 900_000 }, async () => {
   assert.ok(messages > 20 * kills);
 });
 
-// Messages that a group has not acknowledged.
+// Returns the number of messages that the group has not acknowledged.
 async function behind(group: string): Promise<number> {
   let n = 0;
   for (let p = 0; p < partitions; p++) {

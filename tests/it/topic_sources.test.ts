@@ -1,4 +1,5 @@
-// Whatever writes rows: each change is one message, and offsets have no gap, also with several writer threads.
+// Checks that every kind of write publishes exactly one message per changed row, and that offsets have no gaps, even
+// with several writer threads.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { ended } from './lib/cold.js';
@@ -28,7 +29,7 @@ after(async () => {
 });
 
 const next = new Array<number>(partitions).fill(0);
-// The messages since the last call.
+// Returns the messages that were published since the last call.
 async function fresh(): Promise<Row[]> {
   const all: Row[] = [];
   for (let p = 0; p < partitions; p++) {
@@ -50,7 +51,7 @@ async function changes(sql: string, ...expected: string[]): Promise<void> {
 }
 const series = (from: number, n: number) => Array.from({ length: n }, (_, i) => from + i);
 
-test('the rows of many users, written by several threads', async () => {
+test('rows that many users write on several threads are published in order', async () => {
   const users = await Promise.all(series(0, 12).map((i) => server.createUser(`u${i}`)));
   await Promise.all(users.map(async (user, u) => {
     for (let i = 0; i < 25; i++) {
@@ -66,7 +67,7 @@ test('the rows of many users, written by several threads', async () => {
   }
 });
 
-test('each kind of statement', async () => {
+test('each kind of statement publishes its changes', async () => {
   await changes('INSERT INTO s.own VALUES (1, 1), (2, 2)', 'insert own 1 1', 'insert own 2 2');
   await changes('INSERT INTO s.pool VALUES (1, 10), (3, 30)', 'insert pool 1 10', 'insert pool 3 30');
   await changes('UPDATE s.own SET v = p.v FROM s.pool p WHERE p.id = own.id', 'update own 1 10');
@@ -81,7 +82,7 @@ test('each kind of statement', async () => {
   await changes('DELETE FROM s.own WHERE id > 2', 'delete own 4 7', 'delete own 3 5');
 });
 
-test('many rows at once', async () => {
+test('large statements publish every row', async () => {
   const rows = series(1000, 10_000);
   await changes(`INSERT INTO s.own VALUES ${rows.map((id) => `(${id}, 0)`).join(', ')}`,
     ...rows.map((id) => `insert own ${id} 0`));
@@ -92,7 +93,7 @@ test('many rows at once', async () => {
   await changes('DELETE FROM s.own WHERE id >= 100000', ...more.map((id) => `delete own ${id} 2`));
 });
 
-test('who is erased leaves no message', async () => {
+test("erasing a user removes the user's messages", async () => {
   const eve = await server.createUser('eve');
   await eve.ok('INSERT INTO s.own VALUES (1, 666)');
   assert.deepEqual((await fresh()).map((m) => m.user_id), ['eve']);
@@ -106,7 +107,7 @@ test('who is erased leaves no message', async () => {
   await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')), 30_000);
 });
 
-test('a restored table feeds the topics of the one that it replaces', async () => {
+test('a restored table remains a source of the topics of the table that it replaces', async () => {
   const run = async (sql: string) => {
     const job = await ended(root, /Job ID: (.*)$/.exec(await root.message(sql))![1]!);
     assert.equal(job.status, 'completed', JSON.stringify(job));

@@ -1,5 +1,5 @@
-// What topics take of disk and memory. CLEAR, DROP and retention give the disk back, and memory stays where it was
-// while writers and consumers work. The second part measures for a while, so only `make test-long` runs it.
+// Tests the disk and memory usage of topics. CLEAR, DROP and retention must release disk space, and memory must stay
+// flat while writers and consumers run. The memory test is slow, so only `make test-long` runs it.
 import assert from 'node:assert/strict';
 import { lstatSync, readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,7 +24,8 @@ after(async () => {
   await server.stop();
 });
 
-// Of tables: logs of the store stay until so much was written again.
+// Returns the size of RocksDB's table files. Its log files are excluded, because they remain until more data is
+// written.
 function diskMB(): number {
   const folder = join(server.dataDir, 'rocksdb');
   const tables = readdirSync(folder).filter((name) => name.endsWith('.sst'));
@@ -32,7 +33,7 @@ function diskMB(): number {
   return sizes.reduce((a, b) => a + b, 0) / MB;
 }
 const rssMB = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
-// Text that cannot be compressed.
+// Returns a random string that compresses poorly.
 const noise = (length: number) =>
   Array.from({ length: Math.ceil(length / 10) }, () => Math.random().toString(36).slice(2, 12)).join('');
 async function write(topic: string, mb: number): Promise<void> {
@@ -41,7 +42,7 @@ async function write(topic: string, mb: number): Promise<void> {
   }
 }
 
-test('CLEAR, retention and DROP give the disk space back', async () => {
+test('CLEAR, retention and DROP release disk space', async () => {
   await root.all('CREATE TOPIC s.cleared; CREATE TOPIC s.limited; CREATE TOPIC s.dropped');
   for (const topic of ['s.cleared', 's.limited', 's.dropped']) {
     await write(topic, 16);
@@ -55,7 +56,7 @@ test('CLEAR, retention and DROP give the disk space back', async () => {
   await root.ok('CLEAR TOPIC s.cleared');
   await eventually(() => assert.ok(diskMB() < full - 10, `${diskMB()} of ${full} MB after CLEAR`), 20_000);
   await root.ok(`ALTER TOPIC s.limited SET (retention_bytes = ${2 * MB})`);
-  await root.ok('DROP TOPIC s.dropped'); // which lets the server look for what is old at once, not within a minute
+  await root.ok('DROP TOPIC s.dropped'); // This triggers retention now, not within a minute.
   await eventually(() => assert.ok(diskMB() < 5, `${diskMB()} MB at the end`), 20_000);
   const [{ messages }] = await root.objects("SELECT messages FROM system.topics WHERE topic_id = 's.limited'");
   assert.ok(Number(messages) > 0 && Number(messages) < 5, String(messages));
@@ -86,11 +87,11 @@ longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: second
     }
   };
   const work = [writer(), writer(), ...['a', 'b'].flatMap((group) => [consumer(group, '1'), consumer(group, '2')])];
-  // Buffers and caches fill first.
+  // Wait until buffers and caches have warmed up.
   await eventually(() => assert.ok(written > 15_000 && taken > 0, `${written} rows`), 60_000);
   const figures: number[] = [];
   for (let i = 0; i < 10; i++) {
-    await sleep(seconds * 100); // of load
+    await sleep(seconds * 100); // sampling interval
     figures.push(Math.round(rssMB()));
     if (seconds >= 60) {
       console.log(`${Math.round((i + 1) * seconds / 10)} s: ${figures.at(-1)} MB of memory, ` +

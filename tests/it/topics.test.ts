@@ -1,4 +1,5 @@
-// Topics: messages that are written with their rows, consumer groups, and a worker's answer with its acknowledgement.
+// Tests topics: messages that are committed with their rows, consumer groups, and a worker's reply that is committed
+// with its acknowledgment.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -21,7 +22,7 @@ after(async () => {
   await server.stop();
 });
 
-test('the walkthrough: a worker answers a message', async () => {
+test('walkthrough: a worker replies to a message', async () => {
   await root.message('CREATE TOPIC chat.message_events PARTITIONS 2');
   await root.message(
     "ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT WITH (payload = 'full')");
@@ -46,7 +47,7 @@ test('the walkthrough: a worker answers a message', async () => {
   }]);
 });
 
-test('an answer and its acknowledgement are one commit', async () => {
+test('a reply and its acknowledgment are committed together', async () => {
   await root.message('CREATE TOPIC chat.tasks');
   const ids = [];
   for (const value of ['one', 'two']) {
@@ -75,7 +76,7 @@ test('an answer and its acknowledgement are one commit', async () => {
   assert.deepEqual(await consume('a'), []);
 });
 
-test('what is wrong is said', async () => {
+test('invalid topic statements return specific errors', async () => {
   const wrong = {
     'CREATE TOPIC events': 'Topic name must be namespace-qualified: <namespace>.<topic>',
     'CREATE TOPIC nowhere.events': "Namespace 'nowhere' does not exist",
@@ -120,7 +121,7 @@ const call = async (what: string, body: object) => {
 };
 const text = (m: Message) => Buffer.from(m.payload, 'base64').toString();
 
-test('what a group has given up is a dead letter, also when nobody consumes any more', async () => {
+test('a message that reaches max_deliveries becomes a dead letter, even without a consumer', async () => {
   await root.all(`CREATE TOPIC chat.dead; CREATE TOPIC chat.fragile
     WITH (visibility_timeout_seconds = 1, max_deliveries = 1, dead_letter = 'chat.dead');
     PUBLISH TO chat.fragile KEY 'k' VALUE '{"n":1}'`);
@@ -140,7 +141,7 @@ test('what a group has given up is a dead letter, also when nobody consumes any 
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'chat.fragile'"), '0');
 });
 
-test('a dead letter says what the worker said of it', async () => {
+test("a dead letter includes the worker's NACK reason", async () => {
   await root.all(`CREATE TOPIC chat.returned;
     CREATE TOPIC chat.post WITH (max_deliveries = 1, dead_letter = 'chat.returned');
     PUBLISH TO chat.post VALUE 'a'; PUBLISH TO chat.post VALUE 'b'; PUBLISH TO chat.post VALUE 'c'`);
@@ -155,7 +156,7 @@ test('a dead letter says what the worker said of it', async () => {
   assert.deepEqual(reasons, ['no "such" address', 'moved away', 'not acknowledged']);
 });
 
-test('a message that always fails is given up, whether or not the server restarts in between', async () => {
+test('a message that always fails becomes a dead letter, even across a restart', async () => {
   await root.all(`CREATE TOPIC chat.grave;
     CREATE TOPIC chat.poison WITH (max_deliveries = 3, dead_letter = 'chat.grave');
     PUBLISH TO chat.poison VALUE 'bad'`);
@@ -167,7 +168,7 @@ test('a message that always fails is given up, whether or not the server restart
   await fail(1);
   await fail(2);
   await server.restart();
-  await fail(2); // what was under way is not counted
+  await fail(2); // the delivery that was in flight at the restart is not counted
   await fail(3);
   await eventually(async () => {
     const [dead] = await root.objects('CONSUME FROM chat.grave FROM EARLIEST');
@@ -175,7 +176,7 @@ test('a message that always fails is given up, whether or not the server restart
   });
 });
 
-test('over HTTP a consumer waits for the commit that brings a message', async () => {
+test('an HTTP consumer waits for the commit that publishes a message', async () => {
   await root.message('CREATE TOPIC chat.http');
   await root.message("ALTER TOPIC chat.http ADD SOURCE chat.messages ON INSERT WITH (payload = 'key')");
   const poll = (timeout_seconds = 0) =>
@@ -202,20 +203,20 @@ test('over HTTP a consumer waits for the commit that brings a message', async ()
     { partition_id: 0, offset: 1 });
 });
 
-test('a consumer that does not say how long waits for two seconds', async () => {
+test('a consumer without an explicit timeout waits for two seconds', async () => {
   await root.message('CREATE TOPIC chat.idle');
   const begun = Date.now();
-  await Promise.all([{}, { timeout_seconds: 30 }].map(async (more) => { // 30 is what older clients always say
+  await Promise.all([{}, { timeout_seconds: 30 }].map(async (more) => { // older clients always send 30
     await call('consume', { topic_id: 'chat.idle', group_id: 'g', ...more });
     const ms = Date.now() - begun;
     assert.ok(ms > 1900 && ms < 15_000, `${ms} ms`);
   }));
 });
 
-test('a topic that is dropped under a consumer who waits, and other trouble over HTTP', async () => {
+test('a topic that is dropped during a poll, and invalid HTTP requests, return errors', async () => {
   await root.message('CREATE TOPIC chat.gone');
   const waiting = call('consume', { topic_id: 'chat.gone', group_id: 'g', timeout_seconds: 15 });
-  await new Promise((done) => setTimeout(done, 200)); // it is to wait by then, and nothing shows that it does
+  await new Promise((done) => setTimeout(done, 200)); // lets the consumer start waiting; this is not observable
   await root.message('DROP TOPIC chat.gone');
   const reply = await waiting;
   assert.deepEqual([reply.status, reply.body.code], [404, 'NOT_FOUND']);
@@ -225,7 +226,7 @@ test('a topic that is dropped under a consumer who waits, and other trouble over
     ['consume', { topic_id: 'chat.http', group_id: 'g', limit: 100_000 }, 400],
     ['consume', { topic_id: 'chat.http' }, 400],
     ['consume', '{', 400],
-    ['consume', { topic_id: 'chat.http', group_id: 'g', timeout: 5 }, 400], // timeout_seconds
+    ['consume', { topic_id: 'chat.http', group_id: 'g', timeout: 5 }, 400], // the correct name is timeout_seconds
     ['nack', { topic_id: 'chat.http', group_id: 'g', offset: 0, delay: 5 }, 400],
     ['ack', { topic_id: 'chat.http', group_id: 'nobody', upto_offset: 3 }, 404],
     ['ack', { topic_id: 'chat.http', group_id: 'h', offset: 500 }, 404],
@@ -238,7 +239,7 @@ test('a topic that is dropped under a consumer who waits, and other trouble over
   assert.deepEqual([refused.status, ((await refused.json()) as Record<string, unknown>).code], [403, 'FORBIDDEN']);
 });
 
-test('UPTO is for all that a consumer holds, and says when that is nothing', async () => {
+test('UPTO acknowledges all messages that a consumer holds, and reports when there are none', async () => {
   await root.all(`CREATE TOPIC chat.halves PARTITIONS 2; ${"PUBLISH TO chat.halves VALUE 'v';".repeat(4)}`);
   const consume = (more: string) => root.rows(`CONSUME FROM chat.halves GROUP 'g' ${more} FROM EARLIEST`);
   assert.equal((await consume("CONSUMER 'a' PARTITION 0 LIMIT 1")).length, 1);
@@ -255,7 +256,7 @@ test('UPTO is for all that a consumer holds, and says when that is nothing', asy
   assert.deepEqual(await root.objects(ack), [row(0, '1'), row(1, '1')], 'all of it is done');
 });
 
-test('consumers of two accounts are two, whatever they are called', async () => {
+test('consumers of different accounts are distinct, even with the same name', async () => {
   await root.all(`CREATE TOPIC chat.mail; ${"PUBLISH TO chat.mail VALUE 'v';".repeat(4)}`);
   const accounts = [await server.createUser('mailer', 'service'), await server.createUser('biller', 'service')];
   const post = async (as: Client, what: string, more: object) => (await (await as.post(`/v1/api/topics/${what}`,
@@ -271,7 +272,7 @@ test('consumers of two accounts are two, whatever they are called', async () => 
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'chat.mail'"), '2');
 });
 
-test('who goes on renewing a message keeps it, also when the server starts anew', async () => {
+test('a consumer that keeps renewing a lease keeps the message, even across a restart', async () => {
   await root.all(`CREATE TOPIC chat.long WITH (visibility_timeout_seconds = 1);
     ${"PUBLISH TO chat.long VALUE 'v';".repeat(3)}`);
   const who = { topic_id: 'chat.long', group_id: 'g', consumer_id: 'slow' };
@@ -293,7 +294,7 @@ test('who goes on renewing a message keeps it, also when the server starts anew'
     assert.deepEqual(messages, []);
     return true;
   };
-  for (let since = Date.now(); Date.now() - since < 1500;) { // past the first lease
+  for (let since = Date.now(); Date.now() - since < 1500;) { // until the first lease has expired
     since = (await keep()) ? since : Date.now();
   }
   do {
@@ -317,7 +318,7 @@ async function breakOffAnswer(path: string, topic: string, request: unknown) {
   const socket = connect(server.port);
   socket.write(`POST /v1/api/${path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${root.token}\r\n` +
     `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
-  await once(socket, 'readable'); // some of it has come, and no more is read
+  await once(socket, 'readable'); // part of the response has arrived, and the rest is never read
   const held = async () =>
     Number(await root.value(`SELECT in_flight FROM system.topic_groups WHERE topic_id = '${topic}'`));
   assert.ok((await held()) > 5);
@@ -328,7 +329,7 @@ async function breakOffAnswer(path: string, topic: string, request: unknown) {
   await eventually(async () => assert.equal(await held(), 1));
 }
 
-test('messages whose answer cannot be written go to the next consumer', async () => {
+test('messages whose response cannot be sent go to the next consumer', async () => {
   await breakOffAnswer('topics/consume', 'chat.lost',
     { topic_id: 'chat.lost', group_id: 'g', start: 'Earliest', limit: 12 });
   await breakOffAnswer('sql', 'chat.lost_sql', { sql: "CONSUME FROM chat.lost_sql GROUP 'g' FROM EARLIEST LIMIT 12" });
@@ -339,7 +340,7 @@ test('messages whose answer cannot be written go to the next consumer', async ()
   assert.equal(await root.value("SELECT in_flight FROM system.topic_groups WHERE group_id = 'unread'"), '0');
 });
 
-test('what changes a row twice, and what is too large for one answer', async () => {
+test('diff payloads show each update, and large messages are split across responses', async () => {
   await root.message("CREATE TABLE chat.t (id INT PRIMARY KEY, v INT, w TEXT) WITH (TYPE = 'SHARED')");
   await root.message('CREATE TOPIC chat.diff WITH (max_deliveries = 2)');
   await root.message("ALTER TOPIC chat.diff ADD SOURCE chat.t ON UPDATE WHERE v > 0 WITH (payload = 'diff')");
@@ -365,7 +366,7 @@ test('what changes a row twice, and what is too large for one answer', async () 
   }
 });
 
-test('an erased user is in no topic, and a table of many rows can still be made', async () => {
+test("an erased user's messages are removed, and a large CREATE TABLE AS still works", async () => {
   await root.message("CREATE USER 'eve' WITH PASSWORD 'Secret123!x' ROLE 'user'");
   await root.ok("EXECUTE AS USER 'eve' (INSERT INTO chat.messages (id, content) VALUES (5, 'mine'))");
   await root.message("DROP USER 'eve' IMMEDIATELY");

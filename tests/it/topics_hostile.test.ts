@@ -1,4 +1,5 @@
-// What an account can do through topics to those who consume: rows that nobody could read, and rights that are gone.
+// Checks that an account cannot harm the consumers of a topic with rows that are too large to deliver, and that
+// consumers who lose their privileges receive nothing more.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -32,8 +33,8 @@ async function consume(as: Client, group_id: string, more: object = {}): Promise
 }
 const keys = (answer: Answer) => answer.messages?.map((m) => m.key);
 
-test('a row that is too large as JSON does not stop the groups', async () => {
-  // Each character has six as JSON.
+test('a row that is too large as JSON does not block consumer groups', async () => {
+  // Each of these characters takes six bytes in JSON.
   await ann.ok("INSERT INTO h.own VALUES (1, 'a'), (2, repeat(chr(1), 4500000)), (3, 'b')");
   await ann.ok("UPDATE h.own SET v = 'c' WHERE id = 2");
   await ann.ok("INSERT INTO h.own VALUES (4, 'd')");
@@ -47,7 +48,7 @@ test('a row that is too large as JSON does not stop the groups', async () => {
     ['http', 'sql'].flatMap((group_id) => [1, 3].map((offset) => ({ ...expected, group_id, offset }))));
 });
 
-test('messages that are too large together come one after the other', async () => {
+test('messages that are too large for one response are delivered separately', async () => {
   await root.message("ALTER TOPIC h.log SET GROUP 'large' LATEST");
   await ann.ok("INSERT INTO h.own VALUES (10, repeat(chr(1), 1200000)), (11, repeat(chr(1), 3500000)), (12, 'small')");
   assert.deepEqual(keys(await consume(root, 'large')), ['10']);
@@ -55,7 +56,7 @@ test('messages that are too large together come one after the other', async () =
   assert.deepEqual(keys(await consume(root, 'large')), ['12']);
 });
 
-test('whoever loses the role while waiting gets nothing more', async () => {
+test('a consumer that loses its role while waiting receives no more messages', async () => {
   for (const [name, loses] of [['bob', "ALTER USER 'bob' SET ROLE 'user'"], ['cleo', "DROP USER 'cleo'"]] as const) {
     const service = await server.createUser(name, 'service');
     const socket = await Socket.open(service, { path: '/v1/ws?compress=false' });

@@ -1,4 +1,5 @@
-// Consumers of topics on a WebSocket: messages are pushed, with a credit, and a worker that goes leaves nothing behind.
+// Tests topic consumers on a WebSocket. Messages are pushed up to a credit limit, and a worker that disconnects
+// releases its messages.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -56,9 +57,10 @@ class Worker {
 }
 const publish = (topic: string, ...values: string[]) =>
   root.all(values.map((v) => `PUBLISH TO ${topic} VALUE '${v}'`).join(';'));
-const rest = (ms = 150) => new Promise((done) => setTimeout(done, ms)); // nothing is to come
+// Waits long enough for an unexpected message to arrive.
+const rest = (ms = 150) => new Promise((done) => setTimeout(done, ms));
 
-test('two workers of a group share the messages, and what one held goes to the other when it is killed', async () => {
+test("two workers of a group share the messages, and a killed worker's messages go to the other", async () => {
   // The leases outlast the test, so only the disconnection can release the messages.
   await root.message('CREATE TOPIC work.shared PARTITIONS 4 WITH (visibility_timeout_seconds = 3600)');
   const workers = [await Worker.start('work.shared', { max_in_flight: 30 }),
@@ -83,7 +85,7 @@ test('two workers of a group share the messages, and what one held goes to the o
   await alive.socket.close();
 });
 
-test('a worker never holds more than its credit, and acknowledgements outlive the server', async () => {
+test('a worker never holds more than its credit, and acknowledgments survive a restart', async () => {
   await root.message('CREATE TOPIC work.credit');
   const worker = await Worker.start('work.credit', { max_in_flight: 2 });
   await publish('work.credit', 'a', 'b', 'c', 'd', 'e');
@@ -105,18 +107,18 @@ test('a worker never holds more than its credit, and acknowledgements outlive th
   await next.socket.close();
 });
 
-test('what a worker with no credit left has forgotten comes again', async () => {
+test('a message whose lease expires is redelivered to a worker that has no credit left', async () => {
   await root.message('CREATE TOPIC work.forgotten WITH (visibility_timeout_seconds = 1)');
   await publish('work.forgotten', 'a', 'b', 'c');
   const gone = await Worker.start('work.forgotten');
   await gone.has(3);
   gone.socket.drop();
-  const worker = await Worker.start('work.forgotten', { max_in_flight: 1 }); // b and c are due at once
+  const worker = await Worker.start('work.forgotten', { max_in_flight: 1 }); // b and c are due immediately
   await worker.has(2);
   await worker.socket.close();
 });
 
-test('a message that is given back comes again, and an ended consumer gets nothing', async () => {
+test('a message is redelivered after a nack, and an unsubscribed consumer receives nothing', async () => {
   await root.message('CREATE TOPIC work.back');
   const worker = await Worker.start('work.back');
   await publish('work.back', 'a');
@@ -133,7 +135,7 @@ test('a message that is given back comes again, and an ended consumer gets nothi
   await other.socket.close();
 });
 
-test('a worker that does not read is not fed on, and loses what it holds with its role', async () => {
+test('a worker that does not read gets no more messages, and loses its leases with its role', async () => {
   await root.message('CREATE TOPIC work.slow');
   await root.message("CREATE USER 'bot' WITH PASSWORD 'Secret123!x' ROLE 'service'");
   const slow = await Worker.start('work.slow', { max_in_flight: 1000 }, await server.login('bot', 'Secret123!x'));
@@ -143,7 +145,7 @@ test('a worker that does not read is not fed on, and loses what it holds with it
     await root.ok('PUBLISH TO work.slow VALUE $1', [`${i} ${value}`]);
   }
   const other = await Worker.start('work.slow', { max_in_flight: 1000 });
-  await other.has(1); // though the slow one has credit for all
+  await other.has(1); // even though the slow worker has credit for all messages
   await root.message("ALTER USER 'bot' SET ROLE 'user'");
   slow.socket.ws.resume();
   await slow.socket.find((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED', 0, 60_000);
@@ -152,7 +154,7 @@ test('a worker that does not read is not fed on, and loses what it holds with it
   await other.socket.close();
 });
 
-test('a dropped topic, a stranger and other trouble are told', async () => {
+test('a dropped topic, invalid messages and an unauthorized user get errors', async () => {
   await root.message('CREATE TOPIC work.gone');
   const worker = await Worker.start('work.gone');
   await root.message('DROP TOPIC work.gone');
@@ -183,7 +185,7 @@ test('a dropped topic, a stranger and other trouble are told', async () => {
   await ann.close();
 });
 
-test('who loses the right to consume gets nothing more', async () => {
+test('a consumer that loses the right to consume receives no more messages', async () => {
   await root.message('CREATE TOPIC work.secret');
   await root.message("CREATE USER 'helper' WITH PASSWORD 'Secret123!x' ROLE 'service'");
   const worker = await Worker.start('work.secret', {}, await server.login('helper', 'Secret123!x'));

@@ -1,4 +1,4 @@
-// What can be seen of topics: relations, listings and who may ask for them.
+// Tests how topics can be inspected: system relations, listings, metrics and the CLI, and the roles that may use them.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -27,7 +27,7 @@ const groups = () => root.objects(
   `SELECT group_id, count(*) AS partitions, sum(lag) AS lag, sum(in_flight) AS in_flight, max(consumers) AS consumers
      FROM system.topic_groups GROUP BY group_id ORDER BY group_id`);
 
-test('groups show what is left to do, who works on it, and since when', async () => {
+test("system.topic_groups shows each group's lag, consumers and oldest unacknowledged message", async () => {
   const begun = Date.now();
   const held = await root.objects("CONSUME FROM app.jobs GROUP 'a' CONSUMER 'one' FROM EARLIEST LIMIT 20");
   await root.ok("CONSUME FROM app.jobs GROUP 'a' CONSUMER 'two' LIMIT 5");
@@ -50,7 +50,7 @@ test('groups show what is left to do, who works on it, and since when', async ()
   assert.deepEqual([later.lag, later.in_flight].map(Number), [30 - acked, 0], 'leases are forgotten, the rest is not');
 });
 
-test('who may look', async () => {
+test('listing topics requires the service role, and system.topic_groups an administrator', async () => {
   await root.message("CREATE USER 'worker' WITH PASSWORD 'Secret123!x' ROLE 'service'");
   await root.message("CREATE USER 'ann' WITH PASSWORD 'Secret123!x' ROLE 'user'");
   const [worker, ann] = [await server.login('worker', 'Secret123!x'), await server.login('ann', 'Secret123!x')];
@@ -74,7 +74,7 @@ const ended = async (child: ReturnType<typeof kalam>) => {
   return { code, out };
 };
 
-test('kalam takes the statements of a worker as they are published', async () => {
+test("kalam runs the documented statements of a worker", async () => {
   await root.all(`CREATE NAMESPACE chat; CREATE USER 'service_bot' WITH PASSWORD 'Secret123!x' ROLE 'user';
     CREATE TABLE chat.messages (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), conversation_id BIGINT, role_id TEXT,
       content TEXT) WITH (TYPE = 'USER')`);
@@ -131,7 +131,7 @@ test('kalam follows a topic, and leaves no group behind', async () => {
     await root.objects("SELECT * FROM system.topic_groups WHERE topic_id IN ('app.news', 'app.one')"), []);
 });
 
-test('over HTTP one may look without a group, and wait for what comes', async () => {
+test('an HTTP client can read without a group, and wait for new messages', async () => {
   await root.message('CREATE TOPIC app.looked');
   await root.ok("PUBLISH TO app.looked VALUE 'old'");
   const look = async (more: object) =>
@@ -148,13 +148,13 @@ test('over HTTP one may look without a group, and wait for what comes', async ()
   assert.equal(next_offset, messages.at(-1)!.offset + 1);
 });
 
-test('without a group, CONSUME shows all partitions in the order of time', async () => {
+test('CONSUME without a group returns all partitions in timestamp order', async () => {
   await root.message('CREATE TOPIC app.pages PARTITIONS 4');
   const values = Array.from({ length: 20 }, (_, i) => `v${i}`);
   let middle = '';
   for (const [i, value] of values.entries()) {
     if (i === 10) {
-      await sleep(5); // so that no message before it has its time
+      await sleep(5); // gives the earlier messages an earlier timestamp
       middle = (await root.value('SELECT now()::TEXT')) as string;
     }
     await root.ok('PUBLISH TO app.pages KEY $1 VALUE $2', [`k${i}`, value]);
@@ -177,7 +177,7 @@ test('without a group, CONSUME shows all partitions in the order of time', async
   assert.equal(parts.reduce((n, p) => n + Number(p.messages), 0), 20);
 });
 
-test('metrics count messages, and say how far groups are behind', async () => {
+test('metrics count messages and report the lag of groups', async () => {
   const value = async (name: string) => {
     const { families } = await scrape(server.url);
     return families.flatMap((f) => f.samples).filter((s) => s.name === name);

@@ -1,5 +1,5 @@
-// BEGIN .. COMMIT in one request: all or nothing, over USER and SHARED tables, also across kill -9 and on several
-// writer threads; reads its own writes; concurrent transactions behave as if they ran one after the other.
+// Tests BEGIN .. COMMIT within one request. A transaction is atomic across USER and SHARED tables, writer threads and
+// crashes, and sees its own writes. Concurrent transactions are serializable.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -53,7 +53,7 @@ test('commit, rollback and several blocks in one request', async () => {
   assert.equal(results[0]!.message!.slice(-38), results[5]!.message!.slice(-38));
 });
 
-test('a failing statement takes everything back', async () => {
+test('a failing statement rolls back the whole transaction', async () => {
   await rejects(
     'BEGIN; INSERT INTO t.own VALUES (2, 0); INSERT INTO t.pool VALUES (2, 0); INSERT INTO t.own VALUES (2, 1); ' +
       'COMMIT',
@@ -74,7 +74,7 @@ test('a failing statement takes everything back', async () => {
   assert.equal(await count(ann, 't.own'), 1);
 });
 
-test('one that needs archived rows, and fails at once, does not look as if it had committed', async () => {
+test('a transaction that reads archived rows and fails immediately is not reported as committed', async () => {
   await root.all(`CREATE TABLE t.old (id BIGINT PRIMARY KEY, v BIGINT) WITH (TYPE = 'USER');
     EXECUTE AS USER 'ann' (INSERT INTO t.old SELECT n, 0 FROM generate_series(1, 100) g(n))`);
   await flush(root, 't.old');
@@ -88,7 +88,7 @@ test('one that needs archived rows, and fails at once, does not look as if it ha
   assert.equal(await ann.value('SELECT sum(v) FROM t.old'), '0');
 });
 
-test('parameters count through the request; statements may bring their own', async () => {
+test('parameters are numbered across the request, or given per statement', async () => {
   await ann.all('BEGIN; INSERT INTO t.own VALUES ($1, $2); INSERT INTO t.pool VALUES ($1, $3); COMMIT', [70, 1, 2]);
   assert.deepEqual(
     await ann.rows('SELECT o.v, p.v FROM t.own o JOIN t.pool p USING (id) WHERE id = $1', [70]), [['1', '2']]);
@@ -104,7 +104,7 @@ test('parameters count through the request; statements may bring their own', asy
   await ann.all('DELETE FROM t.own WHERE id >= 70; DELETE FROM t.pool WHERE id = 70');
 });
 
-test('USER and SHARED rows together, with joins that see what was written', async () => {
+test('a transaction writes USER and SHARED rows, and its joins see them', async () => {
   const results = await ann.all(
     'BEGIN; INSERT INTO t.pool VALUES (100, 1), (101, 2); INSERT INTO t.own SELECT id, v * 10 FROM t.pool ' +
       'WHERE id >= 100;' +
@@ -122,7 +122,7 @@ test('USER and SHARED rows together, with joins that see what was written', asyn
   ]);
 });
 
-test('nobody sees half of it, no money appears or goes', async () => {
+test('concurrent transfers are atomic and preserve the total', async () => {
   const clients = [ann, await server.createUser('ben', 'service'), await server.createUser('cleo', 'service')];
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await root.message(`INSERT INTO t.pool VALUES ${Array.from({ length: 1500 }, (_, i) => `(${i}, 1000)`).join(', ')}`);
@@ -156,12 +156,12 @@ test('nobody sees half of it, no money appears or goes', async () => {
   assert.ok((await Promise.all(readers)).every((n) => n > 0));
 });
 
-test('transactions with joins run beside the writer, and conflict where they must', async () => {
+test('transactions with joins run optimistically, and conflicts are detected', async () => {
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await root.message('INSERT INTO t.pool VALUES (1, 500), (2, 500), (3, 0)');
   const clients = [ann, await server.createUser('dora', 'service'), await server.createUser('eve', 'service')];
-  // each moves what the first two differ by, as a join tells: whoever has read an older state would break the sum or
-  // the order
+  // Each transaction moves the difference between the first two rows, which it computes with a join. One that read
+  // stale data would break the sum or the order.
   const settle = `BEGIN; UPDATE t.pool SET v = v + (SELECT a.v - b.v FROM t.pool a
     JOIN t.pool b ON a.id = 1 AND b.id = 2) WHERE id = 2;
     UPDATE t.pool SET v = 1000 - (SELECT v FROM t.pool WHERE id = 2) WHERE id = 1; SELECT SUM(a.v) FROM t.pool a
@@ -186,7 +186,7 @@ test('transactions with joins run beside the writer, and conflict where they mus
   assert.deepEqual(await root.rows('SELECT SUM(v) FROM t.pool'), [['1000']]);
 });
 
-test('live queries hear of long transactions in the order of the commits', async () => {
+test('live queries receive long transactions in commit order', async () => {
   const socket = await Socket.open(root);
   socket.subscribe('pool', 'SELECT id FROM t.pool');
   await socket.take(1, 'pool');
@@ -209,7 +209,7 @@ test('live queries hear of long transactions in the order of the commits', async
   await socket.close();
 });
 
-test('what a transaction shows of its own rows is what stays', async () => {
+test('the rows that a transaction sees, including _seq, are the rows that it commits', async () => {
   await ann.message('DELETE FROM t.own WHERE TRUE');
   const results = await ann.all(`BEGIN; INSERT INTO t.own VALUES (1, 1), (2, 2) RETURNING id, _seq;
     UPDATE t.own SET v = 3 WHERE id = 1;
@@ -219,7 +219,7 @@ test('what a transaction shows of its own rows is what stays', async () => {
   assert.deepEqual(results[5]!.rows, await ann.rows('SELECT id, v, _seq FROM t.own ORDER BY 1'));
 });
 
-test('kill -9: both tables have the transaction, or neither', async () => {
+test('after kill -9, a transaction is in both tables or in neither', async () => {
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await ann.message('DELETE FROM t.own WHERE TRUE');
   let next = 1;
@@ -230,7 +230,7 @@ test('kill -9: both tables have the transaction, or neither', async () => {
       while (alive) {
         const id = next++;
         try {
-          const values = id % 2 ? `VALUES (${id}, 1)` : `SELECT ${id}, 1`; // a query makes it go the long way
+          const values = id % 2 ? `VALUES (${id}, 1)` : `SELECT ${id}, 1`; // a query forces optimistic execution
           const reply =
             await ann.sql(`BEGIN; INSERT INTO t.own ${values}; INSERT INTO t.pool VALUES (${id}, 1); COMMIT`);
           if (reply.status === 'success') {

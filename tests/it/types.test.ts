@@ -1,5 +1,5 @@
-// The 17 data types: what goes in, how it comes out as JSON (the same over HTTP and WebSocket), bounds, and what is
-// refused.
+// Tests the 17 data types: accepted input, the JSON output (identical over HTTP and WebSocket), bounds, and rejected
+// input.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client, DataType } from './lib/http.js';
@@ -200,7 +200,7 @@ describe('round trips', () => {
       assert.deepEqual(faults, []);
       await root.message(`INSERT INTO ${table} VALUES (999, NULL)`);
       assert.equal(await root.value(`SELECT v FROM ${table} WHERE id = 999`), null);
-      // the same cell over the WebSocket, live and as a snapshot
+      // The WebSocket must deliver the same values, both as live changes and in the initial snapshot.
       const live = (await socket.take(2 + id + 1, 's')).slice(2) as Change[];
       live.slice(0, id).forEach((m, i) => same(m.rows![0].v, c.good[i][1]));
       assert.equal(live[id].rows![0].v, null);
@@ -237,28 +237,28 @@ describe('names and declarations', () => {
     ['DECIMAL(5)', { Decimal: { precision: 5, scale: 0 } }],
     ['NUMERIC(5,1)', { Decimal: { precision: 5, scale: 1 } }],
   ];
-  test('spellings', async () => {
+  test('aliases map to their types', async () => {
     await root.message(
       `CREATE TABLE ty.names (id INT PRIMARY KEY, ${spellings.map(([s], i) => `c${i} ${s}`).join(', ')}` +
       ") WITH (TYPE='USER')");
     const r = await root.ok('SELECT * FROM ty.names');
     spellings.forEach(([s, is], i) => assert.deepEqual(r.schema![i + 1].data_type, is, s));
   });
-  test('refused declarations', async () => {
+  test('invalid type declarations are rejected', async () => {
     for (const t of ['EMBEDDING', 'EMBEDDING(0)', 'EMBEDDING(8193)', 'EMBEDDING(-1)', 'DECIMAL(1001)', 'DECIMAL(5,6)',
       'DECIMAL(0)', 'TINYINT', 'WIBBLE', 'INTERVAL']) {
       await root.fail(`CREATE TABLE ty.bad (id INT PRIMARY KEY, v ${t}) WITH (TYPE='USER')`);
     }
     await root.ok("CREATE TABLE ty.wide (id INT PRIMARY KEY, v EMBEDDING(8192)) WITH (TYPE='USER')");
   });
-  test('literals', async () => {
+  test('literals have the expected types', async () => {
     const r = await root.ok("SELECT 1, 1.5, 'x', TRUE, NULL, DATE '2026-01-01', 2147483648, -1");
     assert.deepEqual(r.rows![0], ['1', r.rows![0][1], 'x', true, null, at(2026, 1, 1) / day, '2147483648', '-1']);
     assert.equal(Number(r.rows![0][1]), 1.5);
     assert.equal(r.schema![0].data_type, 'BigInt');
     assert.equal(await root.value("SELECT COUNT(*) FROM ty.names"), '0');
   });
-  test('defaults', async () => {
+  test('column defaults generate values', async () => {
     await root.message(`CREATE TABLE ty.d (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), u TEXT DEFAULT UUID_V7(),
       l TEXT DEFAULT ULID(), w TEXT DEFAULT CURRENT_USER(),
       n TIMESTAMP DEFAULT NOW(), c TIMESTAMP DEFAULT CURRENT_TIMESTAMP, i INT DEFAULT 7, t TEXT DEFAULT 'a''b',
@@ -275,7 +275,7 @@ describe('names and declarations', () => {
     await root.message("INSERT INTO ty.d (id, i, t) VALUES (1, DEFAULT, NULL)");
     assert.deepEqual(await root.rows('SELECT i, t FROM ty.d WHERE id = 1'), [[7, null]]);
   });
-  test('an added column: old rows read the default', async () => {
+  test('existing rows return the default of an added column', async () => {
     await root.message("CREATE TABLE ty.added (id INT PRIMARY KEY) WITH (TYPE='USER')");
     await root.message('INSERT INTO ty.added VALUES (1)');
     await root.message("ALTER TABLE ty.added ADD COLUMN s TEXT DEFAULT 'x'");

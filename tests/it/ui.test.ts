@@ -1,4 +1,5 @@
-// How the Admin UI is served: the files in the binary, or those of a folder. What they do is tested in ui/test.
+// Tests how the web console is served, from the files in the binary or from a directory. Its behavior is tested in
+// ui/test.
 import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { request } from 'node:http';
@@ -17,7 +18,7 @@ interface Answer {
   body: Buffer;
 }
 
-/** As it comes: nothing is followed or unpacked. */
+/** Sends a request and returns the raw response, without following redirects or decompressing the body. */
 function get(path: string, headers: Record<string, string> = {}, { method = 'GET', of = server } = {}) {
   return new Promise<Answer>((done, fail) => {
     const asked = request(of.url + path, { method, headers }, (response) => {
@@ -32,7 +33,7 @@ function get(path: string, headers: Record<string, string> = {}, { method = 'GET
 
 const gzip = { 'accept-encoding': 'gzip, br' };
 
-test('the page is compressed, has a tag, and is asked for again each time', async () => {
+test('the page is compressed, has an ETag, and is revalidated on each load', async () => {
   const page = await get('/ui/', gzip);
   assert.equal(page.status, 200);
   assert.equal(page.headers['content-type'], 'text/html; charset=utf-8');
@@ -54,7 +55,7 @@ test('the page is compressed, has a tag, and is asked for again each time', asyn
   assert.equal((await get('/ui/', {}, { method: 'POST' })).status, 405);
 });
 
-test('what the page asks for is there, below it, and may be kept for ever', async () => {
+test("the page's assets exist under relative paths and can be cached indefinitely", async () => {
   const html = (await get('/ui/')).body.toString();
   const named = [...html.matchAll(/(?:src|href)="([^"]+)"/g)].map((match) => match[1]!);
   assert.ok(named.length >= 3);
@@ -65,7 +66,7 @@ test('what the page asks for is there, below it, and may be kept for ever', asyn
   }
 });
 
-test('every answer has the strict policy', async () => {
+test('every response has a strict Content-Security-Policy', async () => {
   for (const path of ['/ui', '/ui/', '/ui/sql', '/ui/assets/nothing.js']) {
     const { headers } = await get(path);
     assert.match(headers['content-security-policy']!, /^default-src 'none'; script-src 'self'; style-src 'self'/, path);
@@ -76,7 +77,7 @@ test('every answer has the strict policy', async () => {
   }
 });
 
-test('older addresses lead to the pages of today, below any path', async () => {
+test('legacy URLs redirect to the current pages, under any path prefix', async () => {
   const leads = async (path: string) => {
     const { status, headers } = await get(path);
     return [status, new URL(headers.location!, `http://proxy/db${path}`).href];
@@ -91,7 +92,7 @@ test('older addresses lead to the pages of today, below any path', async () => {
   assert.equal((await get('/uikit')).status, 404);
 });
 
-test('server.ui_path serves a folder, server.ui = false nothing', async () => {
+test('server.ui_path serves a directory, and server.ui = false disables the console', async () => {
   const folder = makeTempDir();
   mkdirSync(join(folder, 'assets'));
   writeFileSync(join(folder, 'index.html'), 'mine');

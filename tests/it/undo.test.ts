@@ -1,4 +1,4 @@
-// UNDO and SHOW CHANGE, case by case. history_model.test.ts has random histories.
+// Tests individual cases of UNDO and SHOW CHANGE. history_model.test.ts covers random histories.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
@@ -17,7 +17,7 @@ import { Socket, type Change } from './lib/ws.js';
 let servers: Server[];
 let root: Client, ann: Client, bob: Client;
 before(async () => {
-  servers = await startOneOrThree(); // the first of three is a follower
+  servers = await startOneOrThree(); // in a cluster, the first server is a follower
   root = servers[0].root();
   [ann, bob] = [await servers[0].createUser('ann'), await servers[0].createUser('bob')];
   await root.ok('CREATE NAMESPACE u');
@@ -31,7 +31,7 @@ async function table(columns = 'id INT PRIMARY KEY, v TEXT', options = "TYPE = '
   await root.ok(`CREATE TABLE ${name} (${columns}) WITH (${options})`);
   return name;
 }
-/** The id of the change that these statements make. */
+/** Runs the statements in one transaction and returns its change id. */
 async function change(who: Client, ...statements: string[]): Promise<string> {
   const reply = await who.sql(statements.length > 1 ? `BEGIN; ${statements.join('; ')}; COMMIT` : statements[0]);
   const { change_id } = reply as Reply & { change_id?: string };
@@ -40,14 +40,14 @@ async function change(who: Client, ...statements: string[]): Promise<string> {
 }
 const agentOf = (who: Client, options?: string) => Agent.create(who, `agent${++made}`, options);
 const write = async (agent: Agent, ...statements: string[]) => (await agent.write(statements)).change_id!;
-/** "1 restored", "2 skipped: why" */
+/** Runs UNDO and returns one string per row, such as "1 restored" or "2 skipped: <reason>". */
 const undo = async (who: Client, what: string) => (await who.rows(`UNDO ${what}`)).map(([, key, outcome, detail]) =>
   `${key === null ? '-' : Object.values(JSON.parse(key as string))} ${outcome}${detail ? `: ${detail}` : ''}`);
 const rows = async (who: Client, t: string, columns = 'id, v') =>
   (await who.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
 
-describe('one change', () => {
-  test('is shown, goes back as a subscriber expects it, and comes again', async () => {
+describe('undoing one change', () => {
+  test('a change can be shown, undone with notifications to subscribers, and redone', async () => {
     const t = await table('id BIGINT PRIMARY KEY, v TEXT, j JSON');
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a', '{"k":[1]}'), (2, 'b', NULL)`);
     const id = await change(ann, `UPDATE ${t} SET v = 'x' WHERE id = 1`, `DELETE FROM ${t} WHERE id = 2`,
@@ -71,7 +71,7 @@ describe('one change', () => {
     assert.deepEqual([await rows(ann, t), await undoneBy()], ['1 x, 3 c', null]);
   });
 
-  test('leaves rows alone that were changed since, also in a table without HISTORY', async () => {
+  test('skips rows that were changed since, even in a table without HISTORY', async () => {
     const [t, agent] = [await table(undefined, "TYPE = 'USER'"), await agentOf(ann)];
     const id = await write(agent, `INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
     await ann.all(`UPDATE ${t} SET v = 'mine' WHERE id = 1; DELETE FROM ${t} WHERE id = 2`);
@@ -81,7 +81,7 @@ describe('one change', () => {
   });
 
   for (const key of ['PRIMARY KEY', '']) {
-    test(`after the other, newest first, through the archive: id INT ${key}`, async () => {
+    test(`changes of archived rows are undone newest first: id INT ${key}`, async () => {
       const t = await table(`id INT ${key}, v TEXT`);
       const ids = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `UPDATE ${t} SET v = 'b' WHERE TRUE`),
         await change(ann, `UPDATE ${t} SET v = 'c' WHERE TRUE`), await change(ann, `DELETE FROM ${t} WHERE TRUE`)];
@@ -95,7 +95,7 @@ describe('one change', () => {
     });
   }
 
-  test('that is sent eight times at once returns a row without a key once', async () => {
+  test('eight concurrent UNDOs restore a row without a key only once', async () => {
     const t = await table('id INT, v TEXT');
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (1, 'a')`);
     const id = await change(ann, `DELETE FROM ${t} WHERE TRUE`);
@@ -104,7 +104,7 @@ describe('one change', () => {
     assert.equal(await rows(ann, t), '1 a, 1 a');
   });
 
-  test('returns a row without a key as a new one to a subscriber who was away', async () => {
+  test('a reconnecting subscriber receives a restored row without a key as a new row', async () => {
     const t = await table('id INT, v TEXT');
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b')`);
     const id = await change(ann, `DELETE FROM ${t} WHERE id = 1`);
@@ -120,7 +120,7 @@ describe('one change', () => {
     copy.disconnect();
   });
 
-  test('of more rows than a writer takes at once', async () => {
+  test('undoes more rows than the writer thread handles in one step', async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
     await ann.ok(`INSERT INTO ${t} SELECT i, 'v' || i FROM generate_series(1, 8000) AS g(i)`);
     const id = await change(ann, `UPDATE ${t} SET v = 'w' || id WHERE TRUE`);
@@ -129,7 +129,7 @@ describe('one change', () => {
     assert.equal(await ann.value(`SELECT count(*) FROM ${t} WHERE v = 'v' || id`), '8000');
   });
 
-  test('brings a file back', async () => {
+  test('restores a file', async () => {
     const t = await table('id INT PRIMARY KEY, f FILE');
     await uploaded(ann, `INSERT INTO ${t} VALUES (1, FILE("f"))`, { f: 'content' });
     const reference = await rows(ann, t, 'id, CAST(f AS TEXT)');
@@ -137,7 +137,7 @@ describe('one change', () => {
     assert.equal(await rows(ann, t, 'id, CAST(f AS TEXT)'), reference);
   });
 
-  test('feeds topics', async () => {
+  test('publishes messages to topics', async () => {
     const t = await table();
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
     const id = await change(ann, `UPDATE ${t} SET v = 'b' WHERE TRUE`);
@@ -149,7 +149,7 @@ describe('one change', () => {
 });
 
 describe('constraints', () => {
-  test('unique values change places; one that was taken since keeps its row, and the next in line', async () => {
+  test('swaps unique values back, and skips rows whose value has since been taken', async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
     const set = (id: number, v: string) => `UPDATE ${t} SET v = '${v}' WHERE id = ${id}`;
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')`);
@@ -160,7 +160,7 @@ describe('constraints', () => {
     assert.equal(await ann.value(`SELECT id FROM ${t} WHERE v = 'a'`), 1);
   });
 
-  test('a cascade comes back; no undo starts one', async () => {
+  test('restores a cascaded delete, and never triggers a cascade', async () => {
     const lists = await table();
     const items = await table(`id INT PRIMARY KEY, v INT REFERENCES ${lists} ON DELETE CASCADE`);
     const inserted = await change(ann, `INSERT INTO ${lists} VALUES (1, 'a'), (2, 'b')`,
@@ -175,7 +175,7 @@ describe('constraints', () => {
     assert.match((await undo(ann, deleted)).join(), /^21 skipped: the row of u.t\d+ that it references is gone/);
   });
 
-  test('are those of today, as the columns are', async () => {
+  test('applies the current constraints and columns', async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT, old TEXT');
     await ann.ok(`INSERT INTO ${t} VALUES (1, '1', 'x'), (2, 'two', 'x'), (3, NULL, 'x'), (4, '-4', 'x')`);
     const id = await change(ann, `UPDATE ${t} SET v = '7' WHERE TRUE`);
@@ -190,7 +190,7 @@ describe('constraints', () => {
     assert.equal(await rows(ann, t, 'id, v, new'), '1 1 n, 2 7 n, 3 7 n, 4 7 n');
   });
 
-  test('a row does not return in a unit that ALTER TABLE has converted', async () => {
+  test('does not restore a row from before an ALTER TABLE that converted its values', async () => {
     const [t, agent] = [await table('id INT PRIMARY KEY, v INT', "TYPE = 'USER'"), await agentOf(ann)];
     await ann.ok(`INSERT INTO ${t} VALUES (1, 5), (2, 7)`);
     await write(agent, `DELETE FROM ${t} WHERE id = 1`);
@@ -201,7 +201,7 @@ describe('constraints', () => {
     assert.equal(await rows(ann, t), '2 700');
   });
 
-  test('a dropped table is named as such', async () => {
+  test('reports that a table was dropped', async () => {
     const [t, gone] = [await table(), await table()];
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `INSERT INTO ${gone} VALUES (1, 'a'), (2, 'b')`);
     await root.ok(`DROP TABLE ${gone}`);
@@ -211,8 +211,8 @@ describe('constraints', () => {
   });
 });
 
-describe('whose changes', () => {
-  test("nobody has another user's; an administrator acts as the user", async () => {
+describe('permissions', () => {
+  test("users cannot access each other's changes; an administrator uses EXECUTE AS USER", async () => {
     const t = await table();
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
     for (const who of [bob, root]) {
@@ -223,7 +223,7 @@ describe('whose changes', () => {
     assert.deepEqual(await root.rows("EXECUTE AS USER 'ann' (UNDO $1)", [id]), [[t, '{"id":1}', 'removed', null]]);
   });
 
-  test("a SHARED table: its author or an administrator, under today's policies", async () => {
+  test('the author or an administrator can undo a change of a SHARED table, under the current policies', async () => {
     const [own, t] = [await table(), await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'")];
     const rooms = await table('id INT PRIMARY KEY', "TYPE = 'SHARED'");
     await root.all(`INSERT INTO ${rooms} VALUES (1), (2), (3);
@@ -240,7 +240,7 @@ describe('whose changes', () => {
     assert.deepEqual(await undo(root, id), ['1 skipped: it is as before already', '2 removed', '3 removed']);
   });
 
-  test('a table that was closed since gives nothing away', async () => {
+  test('a table that has since been closed to users reveals nothing', async () => {
     const t = await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'");
     await root.ok(`CREATE POLICY open ON ${t} USING (TRUE)`);
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
@@ -250,7 +250,7 @@ describe('whose changes', () => {
     assert.equal(await rows(root, t), '1 a');
   });
 
-  test('an agent undoes those of its own token, within its budget', async () => {
+  test('an agent can undo only the changes of its own token, within its budget', async () => {
     const [t, other] = [await table(), await agentOf(ann)];
     const agent = await agentOf(ann, 'MAX_WRITES = 3');
     const foreign = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`),
@@ -265,8 +265,8 @@ describe('whose changes', () => {
   });
 });
 
-describe('all by a token', () => {
-  test("goes back to the person's last edit of each row, also when the token is gone", async () => {
+describe('UNDO ALL BY TOKEN', () => {
+  test("reverts each row to the user's last edit, even after the token is dropped", async () => {
     const [t, agent] = [await table(undefined, "TYPE = 'USER'"), await Agent.create(ann, 'tidy')];
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
     await write(agent, `UPDATE ${t} SET v = 'b' WHERE TRUE`, `INSERT INTO ${t} VALUES (4, 'b')`);
@@ -293,15 +293,15 @@ describe('all by a token', () => {
   });
 });
 
-describe('the statement', () => {
-  test('HISTORY takes no number without a unit', async () => {
+describe('the UNDO statement', () => {
+  test('HISTORY requires a unit', async () => {
     const t = await table();
     for (const length of ["'7'", '7', 'true']) {
       assert.match((await root.fail(`ALTER TABLE ${t} SET (HISTORY = ${length})`, 'INVALID_SQL')).hint!, /\d days'/);
     }
   });
 
-  test('says what is wrong with it', async () => {
+  test('reports invalid arguments', async () => {
     assert.match((await ann.fail('UNDO', 'INVALID_SQL')).hint!, /UNDO change_id, or UNDO ALL BY TOKEN/);
     await ann.fail('UNDO 0', 'INVALID_SQL', /change_id must be a number/);
     await ann.ok("CREATE TOKEN 'idle'");
@@ -312,7 +312,7 @@ describe('the statement', () => {
     assert.match((await ann.fail('UNDO 5', ...notFound)).hint!, /system\.changes/);
   });
 
-  test('is alone in its transaction', async () => {
+  test('cannot run inside a transaction', async () => {
     const t = await table();
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
     for (const sql of [`BEGIN; UNDO ${id}; COMMIT`, `BEGIN; SAVEPOINT s; UNDO ${id}; COMMIT`]) {
@@ -323,7 +323,7 @@ describe('the statement', () => {
     }
   });
 
-  test('with an Idempotency-Key has its first answer again', async () => {
+  test('returns its first response when repeated with an Idempotency-Key', async () => {
     const t = await table();
     const sql = `UNDO ${await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`)}`;
     const send = async () => {
@@ -335,7 +335,7 @@ describe('the statement', () => {
     assert.deepEqual(await send(), first);
   });
 
-  test("over PostgreSQL's protocol", async () => {
+  test("works over PostgreSQL's protocol", async () => {
     const t = await table();
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
     const wire = await Wire.connect(servers[0], { user: 'ann', password: PASSWORD });
@@ -354,7 +354,7 @@ describe('the statement', () => {
     wire.close();
   });
 
-  test('finds no change that is older than its history', async () => {
+  test('does not find a change that is older than the HISTORY period', async () => {
     const clock = movedClock();
     const server = await Server.start({ env: clock.env });
     await server.root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER', HISTORY = '1 hour')");

@@ -1,5 +1,6 @@
-// Vector indexes: they find what a scan finds, right after every change, with rows in memory and archived, after a
-// restart or a crash; they serve conditions and several users, and leave nothing behind.
+// Tests vector indexes. They must find the same rows as a scan immediately after each change, for hot and archived
+// rows, and after a restart or crash. They must also support filters and multiple users, and leave no files behind when
+// dropped.
 //
 // Runs alone: it measures the duration of a search.
 import assert from 'node:assert/strict';
@@ -15,7 +16,7 @@ const random = seeded('vector index');
 const [dim, n, k] = [24, 5_000, 10];
 type Vector = number[];
 
-// Embeddings lie on few dimensions of their many, as those of models do.
+// The vectors lie close to a low-dimensional subspace, as the embeddings of real models do.
 const axes = Array.from({ length: 8 }, () => Array.from({ length: dim }, () => random.next() - 0.5));
 function vector(): Vector {
   const at = axes.map(() => random.next() * 2 - 1);
@@ -25,7 +26,7 @@ function vector(): Vector {
 const dot = (a: Vector, b: Vector) => a.reduce((sum, x, i) => sum + x * b[i]!, 0);
 const cosine = (a: Vector, b: Vector) => 1 - dot(a, b) / Math.sqrt(dot(a, a) * dot(b, b));
 
-// What the table must hold.
+// A model of the rows that a table must contain.
 class Model {
   readonly rows = new Map<number, { v: Vector; kind: number }>();
   next = 0;
@@ -57,7 +58,8 @@ class Model {
     }
   }
 
-  // How many of the nearest ten are found, on average. Each answer must be rows that there are, in order.
+  // Returns the average fraction of the ten nearest rows that a search finds. Asserts that each result contains only
+  // existing rows, in order of distance.
   async recall(where = '', keeps: (row: { kind: number }, id: number) => boolean = () => true): Promise<number> {
     let hits = 0;
     for (let i = 0; i < 20; i++) {
@@ -73,7 +75,7 @@ class Model {
         assert.ok(Math.abs(Number(d) - cosine(row.v, q)) < 1e-5);
         assert.ok(at === 0 || Number(got[at - 1]![1]) <= Number(d));
       });
-      hits += got.filter(([, d]) => Number(d) <= want.at(-1)!.d + 1e-5).length; // of equal ones any will do
+      hits += got.filter(([, d]) => Number(d) <= want.at(-1)!.d + 1e-5).length; // ties may be broken arbitrarily
     }
     return hits / 20 / k;
   }
@@ -83,7 +85,7 @@ class Model {
     assert.match(plan, /vector index/);
     return Number(/Rows read: (\d+)/.exec(plan)![1]);
   }
-  // The graph follows in the background, once a search has met what it does not know.
+  // Waits until the graph has caught up. It is updated in the background after a search encounters unindexed rows.
   async followed(): Promise<void> {
     await eventually(async () => assert.ok(await this.rowsRead() < 400), 30_000);
   }
@@ -109,21 +111,21 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('an index over many rows is used when it is there, and knows each change at once', async () => {
+test('an index over many rows is used, and reflects each change immediately', async () => {
   const root = server.root();
   await shared.insert(n);
   assert.match(await root.message('CREATE INDEX near ON v.shared USING hnsw (e vector_cosine_ops) WITH (m = 12)'),
     /'near' created/);
   assert.ok(await shared.rowsRead() < 100);
   await shared.finds();
-  // A row of one's own is the nearest to itself as soon as it is written, and no more when it is gone.
+  // A new row is its own nearest neighbor as soon as it is written, and is no longer found once it is deleted.
   const v = vector();
   const first = async () => Number((await root.rows('SELECT id FROM v.shared ORDER BY e <=> $1 LIMIT 1', [v]))[0]![0]);
   await root.ok(`INSERT INTO v.shared VALUES (-1, 0, '[${v}]')`);
   assert.equal(await first(), -1);
   await root.ok('DELETE FROM v.shared WHERE id = -1');
   assert.notEqual(await first(), -1);
-  // Nor does it take a scan when all that were near are gone.
+  // A search does not fall back to a scan when all nearby rows have been deleted.
   for (const [id] of await root.rows('SELECT id FROM v.shared ORDER BY e <=> $1 LIMIT 60', [v])) {
     await root.ok('DELETE FROM v.shared WHERE id = $1', [id]);
     shared.rows.delete(Number(id));
@@ -131,15 +133,15 @@ test('an index over many rows is used when it is there, and knows each change at
   assert.ok(await shared.rowsRead(v) < 100);
   await shared.change(300);
   await shared.finds();
-  // Another distance, and the other direction, are not this index's.
+  // The index is not used for another distance operator or for descending order.
   for (const order of ['e <-> $1', 'e <=> $1 DESC']) {
     const plan = String(await root.rows(`EXPLAIN SELECT id FROM v.shared ORDER BY ${order} LIMIT 5`, [v]));
     assert.doesNotMatch(plan, /vector index/);
   }
 });
 
-// The same text gives the same embedding: "ok", "thanks".
-test('rows with equal embeddings hide no others', async () => {
+// Equal embeddings are common, because short strings such as "ok" and "thanks" repeat.
+test('rows with equal embeddings do not hide other rows', async () => {
   const root = server.root();
   await root.ok(`CREATE TABLE v.same (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   const spread = () => Array.from({ length: dim }, () => Math.fround(random.next() + random.next() - 1));
@@ -159,7 +161,7 @@ test('rows with equal embeddings hide no others', async () => {
   await eventually(async () => assert.equal(files().length, others));
 });
 
-test('it follows many new rows, and rows into the archive', async () => {
+test('the index catches up with many new rows, and finds archived rows', async () => {
   await shared.insert(1_500);
   await shared.finds();
   await shared.followed();
@@ -172,32 +174,32 @@ test('it follows many new rows, and rows into the archive', async () => {
   assert.ok(await shared.rowsRead() < 400);
 });
 
-test('a condition that takes long keeps nobody waiting', async () => {
+test('a search with a slow filter does not block index maintenance', async () => {
   const root = server.root();
   const sql = `SELECT id FROM v.shared WHERE repeat('red blue ' || kind, 40000) @@ 'green' ORDER BY e <=> $1 LIMIT 5`;
   const slow = root.post('/v1/api/sql', { sql, params: [vector()] }, { 'x-request-id': 'slow' });
   await eventually(async () =>
     assert.match(String(await root.rows("SELECT state FROM system.queries WHERE query_id = 'slow'")), /running/));
-  await shared.insert(600); // the graph is extended beside it
+  await shared.insert(600); // the graph is extended while the search runs
   await shared.followed();
   await root.message("KILL QUERY 'slow'");
   assert.notEqual((await slow).status, 200);
 });
 
-test('deleted rows are passed once, not by every search', async () => {
+test('deleted rows are skipped once, not by every search', async () => {
   const root = server.root();
   const plan = async () => (await root.rows(
     `EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
   await root.ok(`INSERT INTO v.shared (id) SELECT i FROM generate_series(1000000, ${1_000_000 + scaled(10_000)}) s(i)`);
   await root.ok('DELETE FROM v.shared WHERE id >= 1000000');
-  await eventually(async () => { // 50 ms and more when it passes them
+  await eventually(async () => { // Skipping the deleted rows takes at least 50 ms.
     const text = await plan();
     assertTiming(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
   }, 30_000);
   await shared.finds();
 });
 
-test('it survives a restart and a crash, and a file that is damaged or missing', async () => {
+test('the index survives a restart, a crash, and a corrupt or missing file', async () => {
   assert.equal(files().length, 1);
   for (const how of ['restart', 'kill'] as const) {
     if (how === 'kill') {
@@ -239,7 +241,7 @@ test('a USER table has a graph for each user who has many rows', async () => {
   await eventually(() => assert.equal(files().length, before - 1), 30_000);
 });
 
-test('an index that takes longer than a statement may is finished behind it', async () => {
+test('an index build that outlasts the statement timeout finishes in the background', async () => {
   const brief = await Server.start({ config: { 'execution.statement_timeout_ms': 10_000 } });
   const root = brief.root();
   await root.all(`CREATE NAMESPACE v; CREATE TABLE v.t (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);
@@ -252,7 +254,7 @@ test('an index that takes longer than a statement may is finished behind it', as
   await brief.stop();
 });
 
-test('definitions are shown as they can be written, and DROP leaves nothing', async () => {
+test('SHOW CREATE TABLE includes the index, and dropping it removes its files', async () => {
   const root = server.root();
   assert.match(String(await root.rows('SHOW CREATE TABLE v.shared')),
     /CREATE INDEX near ON v\.shared USING hnsw \(e vector_cosine_ops\) WITH \(m = 12, ef_construction = 128\)/);

@@ -1,4 +1,4 @@
-// A vector index over rows in a storage that is slow: who needs them waits, everybody else does not.
+// Tests a vector index over rows in a slow storage. Only the searches that need those rows may wait.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { flush } from './lib/cold.js';
@@ -10,7 +10,7 @@ import { TroubledStore } from './lib/trouble.js';
 const random = seeded('vector remote');
 const literal = (value: unknown) => `'${JSON.stringify(value)}'`;
 
-test('a search that waits for a file keeps no other one waiting', { timeout: 300_000 }, async () => {
+test('a search that waits for a remote file does not block other searches', { timeout: 300_000 }, async () => {
   const store = await startS3();
   const proxy = await TroubledStore.start(String(store.config.endpoint));
   const server = await Server.start({
@@ -33,7 +33,8 @@ test('a search that waits for a file keeps no other one waiting', { timeout: 300
     CREATE TABLE v.other (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'far');
     INSERT INTO v.other SELECT i FROM generate_series(1, 1000) s(i)`);
   await flush(root, 'v.other');
-  const forget = () => root.value('SELECT sum(id) FROM v.other'); // its file takes the place of the one before
+  // Evicts the cached file of v.t by reading another table's file.
+  const forget = () => root.value('SELECT sum(id) FROM v.other');
   await insert(1, 0, 5000);
   await flush(root, 'v.t');
   await insert(0, 1, 500);
@@ -53,7 +54,7 @@ test('a search that waits for a file keeps no other one waiting', { timeout: 300
   const { length: asked } = proxy.requests;
   const far = nearest('[1, 0, 0]').finally(() => (waits = false));
   await eventually(() => assert.ok(proxy.requests.length > asked));
-  for (let i = 0; i < 5; i++) { // many new rows: the graph is extended meanwhile
+  for (let i = 0; i < 5; i++) { // inserts enough rows that the graph is extended during the stall
     await insert(0, 1, 400);
     assert.ok((await nearest('[0, 1, 0]')).every((id) => id >= 5000));
   }

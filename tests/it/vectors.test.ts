@@ -1,5 +1,5 @@
-// Search by meaning: the nearest rows by each operator and function, compared with distances that are worked out here;
-// in memory and archived, with conditions, per user.
+// Tests vector search. The nearest rows for each operator and function are compared with distances that the test
+// computes, for hot and archived rows, with filters, and for each user.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flushAll } from './lib/cold.js';
@@ -9,7 +9,7 @@ import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
 const random = seeded('vectors');
-const [dim, n] = [19, 600]; // neither a multiple of what one instruction takes
+const [dim, n] = [19, 600]; // neither is a multiple of the SIMD width
 type Vector = number[];
 interface Note {
   id: number;
@@ -61,7 +61,7 @@ async function check(where: string, keeps: (x: Note) => boolean): Promise<void> 
 }
 
 for (const tier of ['in memory', 'archived', 'both']) {
-  test(`the nearest rows of each user, ${tier}`, async () => {
+  test(`finds the nearest rows of each user (${tier})`, async () => {
     if (tier === 'archived') {
       await flushAll(server.root(), ['m.notes']);
     } else if (tier === 'both') {
@@ -77,7 +77,7 @@ for (const tier of ['in memory', 'archived', 'both']) {
   });
 }
 
-test('functions and operators are the same, natively and in joins', async () => {
+test('distance functions and operators agree, with and without a join', async () => {
   const { who } = people[0]!;
   const pairs = [['cosine_distance', '<=>', 1], ['l2_distance', '<->', 1], ['inner_product', '<#>', -1],
     ['dot_product', '<#>', -1]] as const;
@@ -93,7 +93,7 @@ test('functions and operators are the same, natively and in joins', async () => 
   await who.fail('SELECT id FROM m.notes ORDER BY e <=> $1 LIMIT 1', undefined, /dimension mismatch/i, [[1, 2]]);
 });
 
-test('elements outside of what squares of floats can hold', async () => {
+test('distances are correct for elements whose squares overflow or underflow a float', async () => {
   const { who } = people[0]!;
   const one = (sql: string) => who.value(`SELECT ${sql}`);
   assert.equal(await one(`'[1e25, 0]'::embedding(2) <=> '[0, 1e25]'`), 1);
@@ -102,7 +102,7 @@ test('elements outside of what squares of floats can hold', async () => {
   assert.equal(await one(`'[0, 0]'::embedding(2) <=> '[0, 1]'`), 1);
 });
 
-test('a live query of the nearest rows', async () => {
+test('a live query tracks the nearest rows', async () => {
   const { who } = people[1]!;
   const q = vector();
   const socket = await Socket.open(who);

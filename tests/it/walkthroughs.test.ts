@@ -1,4 +1,4 @@
-// The walkthroughs: statements as people paste them, on a fresh server, with the outcome they were promised.
+// Runs the statements of the published walkthroughs on a new server, and checks the documented results.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -24,7 +24,7 @@ const isRecent = (us: unknown) => {
 };
 
 describe('A: chat with AI', { concurrency: false }, () => {
-  test('namespace, tables', async () => {
+  test('creates the namespace and tables', async () => {
     assert.equal(await root.message('CREATE NAMESPACE IF NOT EXISTS chat;'), "Namespace 'chat' created successfully");
     assert.equal(await root.message('CREATE NAMESPACE IF NOT EXISTS chat;'), "Namespace 'chat' already exists");
     assert.match(
@@ -85,7 +85,7 @@ describe('A: chat with AI', { concurrency: false }, () => {
     assert.ok(BigInt(result.rows![0][0] as string) < BigInt(result.rows![1][0] as string), 'ids rise');
   });
 
-  test('subscriptions: last rows, then each change', async () => {
+  test('subscriptions deliver the last rows, then each change', async () => {
     const socket = await Socket.open(root);
     socket.subscribe('typing', 'SELECT * FROM chat.typing_events WHERE conversation_id = 1', { last_rows: 50 });
     socket.subscribe('messages', 'SELECT * FROM chat.messages WHERE conversation_id = 1', { last_rows: 20 });
@@ -130,7 +130,7 @@ describe('A: chat with AI', { concurrency: false }, () => {
     await socket.close();
   });
 
-  test('a table without a primary key is known by _seq', async () => {
+  test('rows of a table without a primary key are identified by _seq', async () => {
     await root.message('CREATE NAMESPACE agent');
     await root.message(`CREATE TABLE agent.messages (id BIGINT DEFAULT SNOWFLAKE_ID(), role TEXT, content TEXT,
       user_id TEXT, created TIMESTAMP)
@@ -172,7 +172,7 @@ describe('A: chat with AI', { concurrency: false }, () => {
 });
 
 describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
-  test('namespaces in one request, one result each', async () => {
+  test('several CREATE NAMESPACE statements in one request return one result each', async () => {
     const results =
       await root.all('CREATE NAMESPACE docs; CREATE NAMESPACE iot; CREATE NAMESPACE app; CREATE NAMESPACE saas;');
     assert.deepEqual(results.map((r) => r.message),
@@ -278,8 +278,8 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
   });
 });
 
-describe('D: the older spellings', { concurrency: false }, () => {
-  test('tables, rows, ALTER', async () => {
+describe('D: legacy syntax', { concurrency: false }, () => {
+  test('creates, queries and alters tables', async () => {
     assert.match(
       await root.message(
         'CREATE USER TABLE app.messages (id BIGINT, content TEXT, timestamp TIMESTAMP) FLUSH POLICY ROW_LIMIT ' +
@@ -315,7 +315,7 @@ describe('D: the older spellings', { concurrency: false }, () => {
     await root.fail('SELECT writer FROM app.messages', undefined, /writer/);
   });
 
-  test('show, describe, information schema', async () => {
+  test('SHOW, DESCRIBE and information_schema list the tables', async () => {
     const tables = await root.objects('SHOW TABLES IN app;');
     assert.deepEqual(tables.map((t) => t.table_name).sort(), ['analytics', 'events', 'messages', 'user_data']);
     const described = await root.ok('DESCRIBE TABLE app.messages;');
@@ -350,7 +350,7 @@ describe('D: the older spellings', { concurrency: false }, () => {
     assert.deepEqual(await root.rows('SELECT * FROM app.messages'), [], 'a new table of the same name has no old rows');
   });
 
-  test('aliases of the routes, the older subscribe messages', async () => {
+  test('legacy routes and subscribe messages work', async () => {
     for (const path of ['/v1/api/sql', '/api/sql', '/api/v1/query']) {
       const reply = await root.post(path, { sql: 'SELECT 1' });
       assert.equal(reply.status, 200, path);
@@ -373,9 +373,9 @@ describe('D: the older spellings', { concurrency: false }, () => {
   });
 });
 
-// The statements of A to D in their order on one fresh server, letter by letter as they are published. Topics and cold
-// storage are not there yet: what belongs to them says so.
-describe('as written', { concurrency: false }, () => {
+// Runs the statements of walkthroughs A to D in order on one new server, exactly as published. The statements of B that
+// use topics are in topics.test.ts.
+describe('walkthroughs as published', { concurrency: false }, () => {
   let fresh: Server;
   before(async () => {
     fresh = await Server.start();
@@ -443,7 +443,7 @@ SUBSCRIBE TO iot.sensor_data WHERE temperature > 80.0 OR humidity > 95.0;`,
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), data_type TEXT, content TEXT,
   created_by TEXT DEFAULT CURRENT_USER(), created_at TIMESTAMP DEFAULT NOW()
 ) WITH (TYPE = 'USER', FLUSH_POLICY = 'interval:300');`,
-    "CREATE USER 'alice' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", // whom the next drops
+    "CREATE USER 'alice' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", // creates the user that the next statement drops
     "DROP USER 'alice';       -- soft delete; her files and rows disappear for good after the grace period, " +
       "by a scheduled job",
     `CREATE TABLE saas.customer_data (
@@ -471,13 +471,13 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     'DESCRIBE TABLE app.messages;',
     'SHOW STATS FOR TABLE app.messages;',
     'SELECT * FROM information_schema.tables;',
-    'CREATE NAMESPACE user_alice; CREATE USER TABLE user_alice.messages (id BIGINT, content TEXT)', // which the next
-                                                                                                     // reads
+    // Creates the table that the next statement reads.
+    'CREATE NAMESPACE user_alice; CREATE USER TABLE user_alice.messages (id BIGINT, content TEXT)',
     'SELECT * FROM user_alice.messages LIMIT 50;          -- namespaces are free to be named after users',
     'DROP NAMESPACE app;',
   ];
 
-  test('A, C and D', async () => {
+  test('the statements of A, C and D succeed', async () => {
     const client = fresh.root();
     for (const sql of [...a, ...c, ...d]) {
       const results = await client.all(sql);
@@ -491,7 +491,7 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     }
     assert.equal(
       (await client.rows("SELECT table_name FROM information_schema.tables WHERE table_schema = 'app'")).length, 0);
-    // the options were understood, not merely read over
+    // The options must take effect, not merely be parsed.
     await client.all(
       'CREATE NAMESPACE app; CREATE STREAM TABLE app.events (event_id TEXT, data TEXT) RETENTION 10 EPHEMERAL ' +
       'MAX_BUFFER 5000;');
@@ -506,7 +506,7 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     assert.equal(await client.value('SELECT COUNT(*) FROM app.events'), '5000', 'MAX_BUFFER');
   });
 
-  test('B: a service acts for a user', async () => { // topics.test.ts has the rest of B
+  test('B: a service acts for a user', async () => { // topics.test.ts covers the rest of B
     const client = fresh.root();
     await fresh.createUser('service_bot', 'service');
     await client.ok(`EXECUTE AS USER 'service_bot' (

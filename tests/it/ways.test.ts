@@ -1,5 +1,6 @@
-// Within one table a statement looks at about the rows that it deserves, however it is written. Each is asked of a
-// table with indexes and of one without, which must agree; EXPLAIN ANALYZE says how many rows were looked at.
+// Tests access paths: a single-table statement must read about as few rows as necessary, however it is written. Each
+// query runs on a table with indexes and on one without, and the results must match. EXPLAIN ANALYZE reports the number
+// of rows read.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -30,7 +31,7 @@ async function rowsRead(sql: string): Promise<number> {
   return Number(/Rows read: (\d+)/.exec(String(await db.rows(`EXPLAIN ANALYZE ${sql}`)))![1]);
 }
 
-/** What follows `SELECT`, and the most rows that it may look at. */
+/** Each entry has the text that follows `SELECT`, and the maximum number of rows that the query may read. */
 const kinds: [string, number][] = [
   ['id FROM w.t ORDER BY at DESC, id LIMIT 10', 20],
   ['id FROM w.t ORDER BY room, at DESC, id LIMIT 10', 50],
@@ -77,19 +78,19 @@ async function checkKinds(): Promise<void> {
   }
 }
 
-test('each kind looks at few rows, at first and once the partition is in use', async () => {
+test('each kind of query reads few rows, before and after the partition is cached', async () => {
   for (let round = 0; round < 3; round++) {
     await checkKinds();
   }
 });
 
-test('a range that holds nearly every row gives way to the scan', async () => {
+test('a table scan is preferred to an index range that covers nearly every row', async () => {
   await eventually(async () => {
     assert.equal(await rowsRead('SELECT sum(v) FROM w.t WHERE at >= 10'), ROWS);
   });
 });
 
-test('EXPLAIN ANALYZE names the way that was taken, and those that were not', async () => {
+test('EXPLAIN ANALYZE shows the chosen access path and the rejected ones', async () => {
   const plan = async (rest: string) => (await db.rows(`EXPLAIN ANALYZE SELECT ${rest}`)).join('\n');
   assert.match(await plan("id FROM w.t WHERE at < 900 AND name < 'n1002'"),
     /Access: index t_name_idx: .*\n +Not taken: index t_at_idx/);
@@ -99,14 +100,14 @@ test('EXPLAIN ANALYZE names the way that was taken, and those that were not', as
   assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted in place of rows/);
   const rare = 'id FROM w.t WHERE v = 1499 ORDER BY at DESC LIMIT 5';
   assert.match(await plan(rare), /Access: rows by _seq; sorted\n +Given up after \d+ entries: index t_at_idx backward/);
-  // A step has read the rows that its source passed over, too.
+  // A step's row count includes the rows that its source filtered out.
   const [, ofStep, all] = /w\.t \(\d+ of (\d+) rows[^]*Rows read: (\d+)/.exec(await plan(`ARRAY(SELECT ${rare})`))!;
   assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);
 });
 
-test('a second column is reached over the values of the first, if these are few', async () => {
+test('a skip scan uses the second column of an index if the first has few distinct values', async () => {
   const firsts = {
-    kind: "CASE WHEN i % 7 > 0 THEN repeat('k', i % 5) END", // NULL, the empty text, and texts that begin alike
+    kind: "CASE WHEN i % 7 > 0 THEN repeat('k', i % 5) END", // NULL, the empty string, and strings with a common prefix
     flag: 'i % 2 = 0', small: 'i % 3 - 1', price: 'i % 4 * 1.5', many: 'i',
   };
   await db.message(`CREATE TABLE w.s (kind TEXT, flag BOOLEAN, small SMALLINT, price NUMERIC(5, 1), many INT, id INT,
@@ -117,7 +118,7 @@ test('a second column is reached over the values of the first, if these are few'
     await db.message(`CREATE INDEX ON w.s (${columns})`);
   }
   const plan = async (where: string) => (await db.rows(`EXPLAIN ANALYZE SELECT id FROM w.s WHERE ${where}`)).join('\n');
-  for (let round = 0; round < 3; round++) { // from the store, then in memory
+  for (let round = 0; round < 3; round++) { // first from the store, then from the partition cache
     for (const column of ['a', 'b', 'c', 'id']) {
       assert.deepEqual(await db.rows(`SELECT id FROM w.s WHERE ${column} = 70`), [[70]]);
       assert.deepEqual(await db.rows(`SELECT sum(id)::INT FROM w.s WHERE ${column} BETWEEN 1 AND 100`), [[5050]]);
@@ -132,7 +133,7 @@ test('a second column is reached over the values of the first, if these are few'
   assert.deepEqual(await db.rows('DELETE FROM w.s WHERE a = 71 RETURNING id'), [[71]]);
 });
 
-test('UPDATE and DELETE find the same rows by these ways', async () => {
+test('UPDATE and DELETE find the same rows with and without indexes', async () => {
   for (const table of ['t', 'bare']) {
     await db.rows(`UPDATE w.${table} SET v = -1 WHERE at = 7 OR due IS NULL OR name LIKE 'n77%' RETURNING id`);
     await db.rows(`DELETE FROM w.${table} WHERE (room, at) > (98, 500) OR pinned RETURNING id`);
@@ -140,7 +141,7 @@ test('UPDATE and DELETE find the same rows by these ways', async () => {
   assert.deepEqual(await db.rows('SELECT id, v FROM w.t'), await db.rows('SELECT id, v FROM w.bare'));
 });
 
-test('a way that takes more memory than the user may have gives way to another', async () => {
+test("an access path that exceeds the user's memory limit is replaced by another", async () => {
   const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20, 'storage.resident_bytes': 0 } });
   const root = small.root();
   await root.all('CREATE TABLE t (id BIGINT PRIMARY KEY, a BIGINT, b BIGINT); CREATE INDEX ON t (a, b)');
@@ -156,7 +157,7 @@ test('a way that takes more memory than the user may have gives way to another',
   await small.stop();
 });
 
-test('comparisons are tested before patterns and functions, which keep their order', async () => {
+test('comparisons are evaluated before patterns and functions, which keep their order', async () => {
   const where = "WHERE v <> 0 AND 1500 / v > 1 AND name LIKE '%7%' AND room = 7";
   assert.match(String(await db.rows(`EXPLAIN SELECT id FROM w.bare ${where}`)), /Filter: .*v <> .*room = .*\/ v.*~~/);
   assert.deepEqual(await db.rows('SELECT count(*)::INT FROM w.bare WHERE 1 / (room - 6) = 1 AND room = 7'), [[40]]);

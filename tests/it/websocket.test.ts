@@ -1,5 +1,5 @@
-// A WebSocket connection: authentication both ways, limits, timers, what is sent. The protocol itself is tested in
-// rfc6455.test.ts.
+// Tests WebSocket connections: authentication methods, limits, timeouts and compression. The protocol itself is tested
+// in rfc6455.test.ts.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { readMessages } from '../../scripts/messages.js';
@@ -38,7 +38,7 @@ async function works(raw: Raw): Promise<void> {
 }
 
 describe('handshake', () => {
-  test('origins', async () => {
+  test('the Origin header is checked against the allowed origins', async () => {
     const s = await Server.start({ config: { 'security.cors.allowed_origins': ['https://a.example'] } });
     try {
       await (await Socket.open(s.root(), { headers: { origin: 'https://a.example' } })).close();
@@ -58,7 +58,7 @@ describe('handshake', () => {
 });
 
 describe('authentication', () => {
-  test('by header: success comes unasked', async () => {
+  test('an Authorization header gets auth_success without a message', async () => {
     const raw = await Raw.open(server.port, { Authorization: `Bearer ${user.token}` });
     const m = await raw.message(() => true);
     assert.deepEqual(
@@ -74,7 +74,7 @@ describe('authentication', () => {
       () => assert.equal(raw.messages().filter((x) => x.type === 'auth_success').length, 2, 'again is echoed'));
     raw.end();
   });
-  test('by message, with and without protocol', async () => {
+  test('an authenticate message works with and without protocol options', async () => {
     for (const protocol of [{ serialization: 'json', compression: 'gzip' }, undefined]) {
       const raw = await Raw.open(server.port);
       raw.json({ type: 'authenticate', method: 'jwt', token: user.token, protocol });
@@ -83,12 +83,12 @@ describe('authentication', () => {
       raw.end();
     }
   });
-  test('by query', async () => {
+  test('a token in the query string is accepted', async () => {
     const raw = await Raw.open(server.port, {}, `/v1/ws?token=${user.token}`);
     assert.equal((await raw.message((m) => m.type === 'auth_success')).user, 'uma');
     raw.end();
   });
-  test('refused', async () => {
+  test('invalid tokens are rejected', async () => {
     const bad = await Raw.open(server.port);
     bad.json({
       type: 'authenticate',
@@ -112,7 +112,7 @@ describe('authentication', () => {
       assert.equal(query.status, 401);
     }
   });
-  test('timeout', async () => {
+  test('a connection that does not authenticate times out', async () => {
     const s = await Server.start({ config: { 'websocket.auth_timeout_secs': 1 } });
     try {
       const started = Date.now();
@@ -141,7 +141,7 @@ describe('authentication', () => {
       assert.equal((await raw.message((m) => m.type === 'error')).code, 'AUTH_REQUIRED', name);
     }
   });
-  test('subscribe before it', async () => {
+  test('a connection can authenticate after a rejected subscription', async () => {
     const raw = await Raw.open(server.port);
     raw.json({ type: 'subscribe', subscription: { id: 's', sql: 'SELECT * FROM w.t', options: {} } });
     assert.equal((await raw.message((m) => m.type === 'error')).code, 'AUTH_REQUIRED');
@@ -160,7 +160,7 @@ describe('authentication', () => {
 });
 
 describe('frames', () => {
-  test('too large: told, or closed with 1009; never taken', async () => {
+  test('an oversized message gets an error or close code 1009, and is not processed', async () => {
     const big = await signedIn();
     big.json({
       type: 'subscribe',
@@ -183,7 +183,7 @@ describe('frames', () => {
     assert.equal((await sum.message((m) => m.type === 'error')).code, 'MESSAGE_TOO_LARGE');
     sum.end();
   });
-  test('binary on a JSON connection: told, stays', async () => {
+  test('a binary message on a JSON connection gets an error, and the connection stays open', async () => {
     const raw = await signedIn();
     raw.send(binary, Buffer.from([1, 2, 3]));
     const e = await raw.message((m) => m.type === 'error');
@@ -192,7 +192,7 @@ describe('frames', () => {
     await works(raw);
     raw.end();
   });
-  test('messages that are no messages', async () => {
+  test('malformed messages get an error or close the connection', async () => {
     for (const bad of ['{"type":', 'null', '[]', '7', '', '{"a":'.repeat(900)]) {
       const raw = await signedIn();
       raw.send(text, bad);
@@ -222,7 +222,7 @@ describe('frames', () => {
     }
     await root.ok('SELECT 1');
   });
-  test('a number that no 64 bits hold is an error, and the connection stays', async () => {
+  test('a number that exceeds 64 bits is an error, and the connection stays open', async () => {
     const raw = await signedIn();
     const subscribe = (rest: string) =>
       raw.send(text, `{"type":"subscribe","subscription":{"id":"big","sql":"SELECT * FROM w.t",${rest}}}`);
@@ -238,13 +238,13 @@ describe('frames', () => {
     await works(raw);
     raw.end();
   });
-  test('JSON ping has no answer; pings keep the connection; silence ends it', async () => {
+  test('a JSON ping gets no response but keeps the connection open, and a silent client is disconnected', async () => {
     const raw = await signedIn();
     const quiet = await signedIn();
     const before = raw.messages().length;
     for (let i = 0; i < 6; i++) {
       raw.json({ type: 'ping' });
-      await sleep(1000); // longer in all than a silent client may be
+      await sleep(1000); // in total, longer than the client timeout
     }
     assert.equal(raw.messages().length, before);
     assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
@@ -253,7 +253,7 @@ describe('frames', () => {
     raw.end();
     await quiet.closes([1000], 4000);
   });
-  test('abrupt ends leave nothing', async () => {
+  test('abrupt disconnections leave no subscriptions behind', async () => {
     const raws = await Promise.all(Array.from({ length: 30 }, () => signedIn()));
     for (const r of raws) {
       r.json({ type: 'subscribe', subscription: { id: 'a', sql: 'SELECT * FROM w.t', options: {} } });
@@ -267,8 +267,8 @@ describe('frames', () => {
   });
 });
 
-describe('what is sent', () => {
-  test('gzip from 512 bytes on, for who asks', async () => {
+describe('outgoing messages and limits', () => {
+  test('messages of 512 bytes or more are compressed if the client requests gzip', async () => {
     await user.ok(`INSERT INTO w.t VALUES (7, '${'y'.repeat(2000)}')`);
     const zipped = await Socket.open(user);
     zipped.subscribe('s', 'SELECT * FROM w.t', {});
@@ -298,7 +298,7 @@ describe('what is sent', () => {
     }
     await user.ok('DELETE FROM w.t WHERE TRUE');
   });
-  test('messages per second', async () => {
+  test('the number of messages per second is limited', async () => {
     const s = await Server.start({ config: { 'rate_limit.max_messages_per_sec': 5 } });
     try {
       const socket = await Socket.open(s.root());
@@ -313,7 +313,7 @@ describe('what is sent', () => {
       await s.stop();
     }
   });
-  test('shutdown: 1001', async () => {
+  test('shutdown closes connections with code 1001', async () => {
     const s = await Server.start();
     const socket = await Socket.open(s.root());
     const closed = socket.waitClosed();

@@ -1,5 +1,6 @@
-// Without a message, assert.ok() looks up the failed expression in the source. It receives the positions of the
-// compiled text, and the search then takes minutes. Import this for its effect.
+// Replaces assert.ok() with a version that has a default message. Without a message, Node searches the source file for
+// the failed expression. It uses the positions of the compiled code, so the search can take minutes. Import this module
+// for its side effect.
 import assert from 'node:assert/strict';
 
 (assert as { ok: unknown }).ok = function ok(value: unknown, message: Error | string = 'the condition does not hold') {

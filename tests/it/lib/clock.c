@@ -1,5 +1,5 @@
-/* Moves a server's wall clock while it runs: seconds from the real one, in the file that KL_CLOCK names. Preloaded by
- * clock.ts. */
+/* A library that clock.ts preloads to shift a running server's wall clock. The offset from the real time, in seconds,
+ * is a 64-bit integer in the memory-mapped file that KL_CLOCK names. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>

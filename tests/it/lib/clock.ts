@@ -1,16 +1,18 @@
-// A wall clock that a test moves under a running server: retention passes, links end, and the time jumps back.
+// Lets a test shift the wall clock of a running server, for example to make retention periods and links expire, or to
+// make the time jump backward.
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeTempDir } from './server.js';
 
 export interface Clock {
-  /** For Server.start. */
+  /** The environment variables to pass to Server.start(). */
   env: Record<string, string>;
-  /** Hours from the real time. */
+  /** Sets the offset from the real time, in hours. */
   set(hours: number): void;
 }
 
+/** Compiles clock.c and returns a clock whose offset is initially zero. */
 export function movedClock(): Clock {
   const dir = makeTempDir();
   const [library, offset] = [join(dir, 'clock.so'), join(dir, 'offset')];
@@ -19,9 +21,10 @@ export function movedClock(): Clock {
     const seconds = Buffer.alloc(8);
     seconds.writeBigInt64LE(BigInt(Math.round(hours * 3600)));
     writeFileSync(offset, seconds, { flag: 'a+' });
-    writeFileSync(offset, seconds, { flag: 'r+' }); // in place: the server has it mapped
+    writeFileSync(offset, seconds, { flag: 'r+' }); // Overwrite in place, because the server has mapped the file.
   };
   set(0);
-  const ASAN_OPTIONS = `${process.env.ASAN_OPTIONS ?? ''}:verify_asan_link_order=0`; // it wants to be loaded first
+  // By default, ASan refuses to start unless its runtime is the first library loaded.
+  const ASAN_OPTIONS = `${process.env.ASAN_OPTIONS ?? ''}:verify_asan_link_order=0`;
   return { env: { LD_PRELOAD: library, KL_CLOCK: offset, ASAN_OPTIONS }, set };
 }

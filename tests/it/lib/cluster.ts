@@ -1,4 +1,4 @@
-// Three servers that are one database.
+// Helpers that start and inspect a cluster of three nodes.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -10,8 +10,9 @@ import { cleanEnv, Server, serverBinary, type StartOptions } from './server.js';
 export const SECRET = '0123456789abcdef'.repeat(4);
 
 /**
- * `each`: what is different for a node. `reach`: where the others find the server at a port, if not there. `links`: all
- * that they say to each other.
+ * Starts three nodes. `options.each` returns the options that are specific to one node. `reach` maps a node's port to
+ * the API URL that the other nodes use, so that a test can insert a proxy. If `links` is set, all cluster RPC traffic
+ * passes through it.
  */
 export async function startCluster(
   options: StartOptions & { each?: (id: number) => StartOptions } = {},
@@ -52,7 +53,10 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
   }, 30_000);
 }
 
-/** Returns when that server leads, and `witness` knows it: until then it may answer NOT_LEADER. */
+/**
+ * Transfers leadership to `node`, and waits until `observer` reports it as the leader. Before that, `observer` may
+ * still return NOT_LEADER.
+ */
 export async function makeLeader(node: Server, witness = node): Promise<void> {
   await eventually(async () => {
     const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
@@ -61,8 +65,10 @@ export async function makeLeader(node: Server, witness = node): Promise<void> {
   }, 30_000);
 }
 
-/** The servers have the same data at one entry of the log; writes may go on. Waits for those that are behind, and
- *  leaves out members that are not in `nodes`. Returns the digest. */
+/**
+ * Asserts that the nodes have identical data at one log entry, and returns the digest. Writes may continue meanwhile.
+ * Waits for nodes that lag behind, and ignores cluster members that are not in `nodes`.
+ */
 export async function assertSameData(nodes: Server[], ms = 60_000): Promise<string> {
   const rows = await eventually(async () => {
     const ids = await Promise.all(nodes.map(async (node) =>
@@ -76,14 +82,14 @@ export async function assertSameData(nodes: Server[], ms = 60_000): Promise<stri
   return String(rows[0][1]);
 }
 
-/** `kalamdb-server --cluster-recover` over the data of a server that was stopped. */
+/** Runs `kalamdb-server --cluster-recover` on the data directory of a stopped node. */
 export function recover({ dir, dataDir }: Server): { status: number | null; text: string } {
   const args = ['--config', join(dir, 'server.toml'), '--data', dataDir, '--cluster-recover'];
   const { status, stdout, stderr } = spawnSync(serverBinary, args, { env: cleanEnv(dir), encoding: 'utf8' });
   return { status, text: stdout + stderr };
 }
 
-/** All take part, and know that of each other. */
+/** Waits until every node is ready and reports all nodes as active. */
 export async function untilWhole(nodes: Server[]): Promise<void> {
   for (const node of nodes) {
     await eventually(async () => {
@@ -97,7 +103,9 @@ export async function untilWhole(nodes: Server[]): Promise<void> {
   }
 }
 
-/** A server that no other one's configuration names, and whose own names `knows` alone. */
+/**
+ * Starts an additional node that is not in the configuration of any other node, and has `seedNode` as its only peer.
+ */
 export async function startAnother(
   id: number, knows: Server, options: StartOptions = {}): Promise<{ node: Server; rpc: string }> {
   const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
@@ -107,7 +115,10 @@ export async function startAnother(
   return { node: await Server.start({ ...options, port, config: { ...own, ...options.config } }), rpc };
 }
 
-/** One server with these options; with KL_IT_NODES=3 a cluster, whose leader is the last. */
+/**
+ * Starts one server with `options`. With KL_IT_NODES=3, starts a cluster with default options instead, and returns the
+ * leader last.
+ */
 export async function startOneOrThree(options: StartOptions = {}): Promise<Server[]> {
   if (process.env.KL_IT_NODES !== '3') {
     return [await Server.start(options)];

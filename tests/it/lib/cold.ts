@@ -1,4 +1,4 @@
-// Moving rows to cold storage and waiting for it.
+// Helpers that move rows to cold storage and wait for the jobs to finish.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
@@ -6,31 +6,36 @@ import type { Client, Row } from './http.js';
 import { sleep } from './random.js';
 import { serverBinary } from './server.js';
 
-// What the data directory of a stopped server holds fits together.
+// Runs `kalamdb-server --check` on the data directory of a stopped server, and returns its report.
 export function check(dir: string): string {
   return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8' }).stdout.trim();
 }
 
-/** Names of the files in a storage's folder, without the storage's mark. */
+/**
+ * Returns the names of all files in a storage's directory tree, except for hidden files such as the storage's marker.
+ */
 export const objectsIn = (folder: string): string[] =>
   (existsSync(folder) ? readdirSync(folder, { recursive: true, withFileTypes: true }) : [])
     .filter((f) => f.isFile() && !f.name.startsWith('.')).map((f) => f.name);
 
+/** Waits for a job to finish, and returns its row in system.jobs. Fails after `ms` milliseconds. */
 export async function ended(root: Client, id: string, ms = 30_000): Promise<Row> {
   const end = Date.now() + ms;
-  for (let pause = 1; ; pause = Math.min(pause + 1, 50)) { // a server that is gone is an error at once
+  for (let pause = 1; ; pause = Math.min(pause + 1, 50)) {
+    // Unlike eventually(), this loop fails immediately if the server is down.
     const [job = {}] = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`);
     if (job.finished_at) {
       return job;
     }
     assert.ok(Date.now() < end, `the job does not end: ${JSON.stringify(job)}`);
-    await sleep(pause); // between two looks: jobs get only the processor time that is left
+    await sleep(pause); // Back off between polls, because jobs only get idle processor time.
   }
 }
-// The job that a statement has started; undefined when there was nothing to do.
+// Extracts the job ID from a statement's result message. Returns undefined if the statement started no job.
 export const jobOf = (message: string) => /Job ID: (\S+)$/.exec(message)?.[1];
 
-// What the jobs say at their end, in the order of the statements.
+// Runs statements that start jobs and waits for the jobs. Returns each job's final message in statement order, or
+// undefined for a statement that had nothing to do.
 async function run(root: Client, statements: string[], ms?: number): Promise<(string | undefined)[]> {
   const results = await root.all(statements.join(';\n'));
   return await Promise.all(

@@ -1,7 +1,8 @@
-// Tables in memory, random statements about them, and what each must answer, wherever the server keeps its rows.
+// An in-memory model of tables. It generates random statements together with their expected results, which must not
+// depend on whether the server's rows are hot or archived.
 //
-// A partition is a set of rows; a row is never changed, only replaced. `tick` is the number of the statement that wrote
-// it, so rows with a higher one have a higher _seq.
+// A partition is a set of rows, and an update replaces a row instead of modifying it. A row's `tick` is the number of
+// the statement that wrote it, so a row with a higher tick has a higher _seq.
 import type { Result } from './http.js';
 import type { Random } from './random.js';
 
@@ -24,7 +25,8 @@ interface Condition {
 }
 export class Part {
   rows = new Set<Row>();
-  cursor: { seq: string; tick: number } | undefined; // a _seq that was seen: later rows are above it
+  // a _seq that a query returned, and the tick at that time; rows written later have a higher _seq
+  cursor: { seq: string; tick: number } | undefined;
 }
 interface Effect {
   part: Part;
@@ -33,13 +35,13 @@ interface Effect {
 }
 export interface Difference {
   text: string;
-  ids: Set<string>; // of the rows that are wrong; empty: not known
+  ids: Set<string>; // IDs of the rows that differ; empty if they are unknown
 }
 export interface Statement {
-  undone?: boolean; // rolled back: what it saw is not what is there
+  undone?: boolean; // true if the statement was rolled back, so the rows that it read may not exist
   sql: string;
   effects: Effect[];
-  fails?: boolean; // must be refused
+  fails?: boolean; // true if the server must reject the statement
   check?: (result: Result) => Difference | undefined;
 }
 
@@ -56,7 +58,7 @@ export class Table {
     { name: 'n', type: 'INT', def: null },
     { name: 's', type: 'TEXT', def: null },
   ];
-  unique: string | undefined; // the name of a unique index on u
+  unique: string | undefined; // name of the unique index on column u, if there is one
   readonly checks = new Map<string, Condition>();
   readonly parts = new Map<string, Part>();
   constructor(
@@ -80,12 +82,13 @@ export class Table {
   }
 }
 
-// ---- answers ----
+// ---- result comparison ----
 
 const text = (v: unknown) => (v === null || v === undefined ? 'NULL' : String(v));
 const line = (row: unknown[]) => row.map(text).join(' | ');
 
-// `ids`: the first column is one.
+// Compares actual and expected rows, and returns undefined if they match. `ids` indicates that the first column is the
+// row ID.
 export function compareRows(found: unknown[][], expected: Value[][], ordered: boolean, ids = true):
   Difference | undefined {
   const [have, want] = [found.map(line), expected.map(line)];
@@ -114,19 +117,19 @@ function compareCount(result: Result, expected: number): Difference | undefined 
     { text: `${result.row_count} rows, not ${expected}`, ids: new Set() };
 }
 
-// ---- statements of one user, who alone writes the partitions ----
+// ---- statements of one user, who is the only writer of these partitions ----
 
 const newestFirst = (a: Row, b: Row) => b.tick - a.tick;
-const number = (v: Value) => (v === null ? Infinity : Number(v)); // NULLs are last
+const number = (v: Value) => (v === null ? Infinity : Number(v)); // NULLs sort last.
 
 export class Writer {
   private tick = 0;
-  private begun = Infinity; // `tick` when the transaction began
+  private begun = Infinity; // value of `tick` at the start of the open transaction; Infinity outside a transaction
   constructor(
     readonly random: Random,
     readonly user: string,
     readonly tables: Table[],
-    readonly ids: number, // rows have an id below
+    readonly ids: number, // exclusive upper bound of the random row IDs
   ) {}
 
   // ---- conditions and values ----
@@ -143,7 +146,7 @@ export class Writer {
         return r.int(this.ids * 4);
       case 'g':
         return r.int(10);
-      case 'n': // rises for a while, so that files differ in it and many cannot match
+      case 'n': // Values grow over time, so segments have different ranges and queries can skip many of them.
         return ((this.tick >> 5) % 30) + r.int(8) - 4;
       default:
         return c.type === 'TEXT' ? r.pick([`v${r.int(6)}`, String(r.int(20)), '']) : r.int(40) - 4;
@@ -204,7 +207,8 @@ export class Writer {
     return t.columns.some((col) => col.notNull && c[col.name] === null) || (t.keyed && c.id === null) ||
       [...t.checks.values()].some((check) => !check.holds(c));
   }
-  // Another row has the value. `gone` are on their way out.
+  // Returns a row that has the same value as `c` in the unique column, if any. Ignores the rows in `removed`, which the
+  // statement is replacing.
   private static taken(t: Table, rows: Iterable<Row>, c: Cells, gone?: Set<Row>): Row | undefined {
     for (const row of t.unique !== undefined && c.u !== null ? rows : []) {
       if (row.cells.u === c.u && !gone?.has(row)) {
@@ -286,7 +290,7 @@ export class Writer {
       `${back.sql}`;
     return fails ? { sql, fails, effects: [] } : { sql, effects: this.done(part, gone, come), check: back.check };
   }
-  // Many rows at once, found by a query.
+  // Returns an INSERT ... SELECT that inserts many rows at once.
   private series(t: Table): Statement {
     const part = t.part(this.user);
     const from = this.random.int(this.ids);
@@ -359,7 +363,7 @@ export class Writer {
       check: back.check
     };
   }
-  // Rows chosen by a query over another table, or the same.
+  // Returns a DELETE or UPDATE whose rows are selected by a query on the same or another table.
   private byQuery(t: Table): Statement {
     const r = this.random;
     const part = t.part(this.user);
@@ -403,7 +407,8 @@ export class Writer {
         if (row === undefined || !left.delete(row)) {
           return false;
         }
-        if (seq === null) { // a row of a transaction beside the writer that was rolled back never gets one
+        if (seq === null) {
+          // A row written by an optimistic transaction never gets a _seq if that transaction is rolled back.
           return statement.undone === true && row.tick > begun;
         }
         const rises = last === undefined || BigInt(seq as string) > BigInt(last) !== down;
@@ -498,7 +503,7 @@ export class Writer {
     };
   }
 
-  // ---- what runs next ----
+  // ---- choosing the next statement ----
 
   private dml(): Statement {
     this.tick++;
@@ -519,7 +524,7 @@ export class Writer {
       ])
       .call(this, t);
   }
-  // One that runs on its own, or a whole transaction.
+  // Returns either a single autocommit statement or all statements of one transaction.
   next(): Statement[] {
     const r = this.random;
     if (r.chance(0.002)) {
@@ -543,7 +548,7 @@ export class Writer {
   }
 }
 
-// Takes back what statements did, the last one first.
+// Reverts the statements' effects on the model, in reverse order.
 export function undo(list: Statement[]): void {
   for (const statement of [...list].reverse()) {
     statement.undone = true;
@@ -554,12 +559,12 @@ export function undo(list: Statement[]): void {
   }
 }
 
-// ---- schema changes, while nobody writes ----
+// ---- schema changes, which run while there are no writes ----
 
 export interface Change {
   sql: string;
   fails?: boolean;
-  apply: () => void; // when it must succeed
+  apply: () => void; // updates the model; call this only if the statement is expected to succeed
 }
 
 export function alter(r: Random, t: Table, made: number): Change {

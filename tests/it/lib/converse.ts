@@ -1,11 +1,12 @@
-// The same conversation with PostgreSQL and with KalamDB, which have to give the same answers, message by message.
+// Sends the same protocol messages to PostgreSQL and to KalamDB, and asserts that the responses are identical.
 import assert from 'node:assert/strict';
 import { after, before, describe as suite, test } from 'node:test';
 import { Postgres } from './pg.js';
 import type { Server } from './server.js';
 import { Wire, brief, query } from './wire.js';
 
-// A text is a simple Query; a list ends with its Sync. What ends with Flush names the letter of its last answer.
+// One step of a conversation. A string is sent as a simple Query, and an array of messages must end with Sync. For
+// messages that end with Flush, `until` is the type letter of the last expected response.
 export type Turn = string | Buffer[] | { send: Buffer[]; until: string };
 
 async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
@@ -22,9 +23,12 @@ async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
   return said;
 }
 
-/** Each conversation begins with a table t of three rows. The server has an administrator `admin`. */
+/**
+ * Declares one test for each conversation. Each starts with a table t that has three rows. The server must have an
+ * administrator named `admin`.
+ */
 export function besidePostgres(server: () => Server, conversations: Record<string, Turn[]>): void {
-  suite('beside PostgreSQL', { skip: Postgres.missing() }, () => {
+  suite('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
     let postgres: Postgres;
     before(async () => void (postgres = await Postgres.start()));
     after(() => postgres.stop());

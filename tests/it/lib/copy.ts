@@ -1,14 +1,16 @@
-// A client that keeps its own copy of a query's rows from the messages alone, as an application would, and notes what
-// should not happen on the way (an insert of a row it has, an update or delete of one it has not, a sequence that goes
-// back).
+// A client that maintains a local copy of a live query's rows from the subscription messages alone, as an application
+// would. It records protocol anomalies: an insert of a row that it already has, an update or delete of an unknown row,
+// and a _seq that does not increase.
 //
-// How it tells rows apart (KeyMode):
-//   pk    by the columns that the acknowledgement flags "pk"
-//   _seq  by the version: old_values._prev_seq names the one that is replaced or removed (no primary key, or not the
-//   whole of it in the rows) row   by everything: old_values holds the whole old row; equal rows are counted (GROUP BY,
-//   DISTINCT, aggregates, joins) auto  pk where the acknowledgement flags columns so, else row: right for any query
+// KeyMode selects how rows are identified:
+//   pk    by the columns that the acknowledgment flags as "pk"
+//   _seq  by version: old_values._prev_seq identifies the row that is replaced or removed. This is for
+//         results that do not contain a complete primary key.
+//   row   by all columns: old_values contains the whole old row, and equal rows are counted. This is for
+//         GROUP BY, DISTINCT, aggregates and joins.
+//   auto  pk if the acknowledgment flags key columns, otherwise row. This works for any query.
 //
-// A resumed copy takes rows as upserts and does not mind a delete of a row it never had.
+// A resumed copy treats rows as upserts, and tolerates the deletion of a row that it never had.
 import type { Client, Row } from './http.js';
 import { Socket, type Ack, type Batch, type Change, type Message, type OpenOptions,
   type SubscribeOptions } from './ws.js';
@@ -21,40 +23,42 @@ export class Copy {
   readonly history: Message[] = [];
   keepHistory = false;
   cursor: bigint | undefined;
-  // Rows with a _seq up to this were never sent: the options asked for changes only, or for the newest rows.
+  // Rows with a _seq up to this value were never sent, because the options requested only changes or only the newest
+  // rows.
   floor = 0n;
   resumed = false;
-  // The snapshot of a STREAM table is read while it goes on: a row that went in between is still told to have gone.
+  // True for a STREAM table. Such a table keeps changing while its snapshot is read, so the client may receive a delete
+  // for a row that the snapshot did not contain.
   stream = false;
-  guarded = false; // rows that a policy shows or hides come and go with an older _seq
-  rounds = false; // it keeps cursors as numbers, so that they are off by up to 32
+  guarded = false; // true if a policy applies, so that rows can appear and disappear with an old _seq
+  rounds = false; // true to send cursors as JavaScript numbers, which rounds them by up to 32
   resyncs = 0;
   acks = 0;
   changes = 0;
   ready = false;
   error: Message | undefined;
   socket: Socket | undefined;
-  // Asked for (again) and not yet acknowledged: what still comes is of the subscription before. It is left out, or the
-  // copy would know rows above the cursor that it has named. An acknowledgement does not say which request it answers,
-  // so nobody should ask again before it has come.
+  // True from a subscribe request until its acknowledgment. Messages that arrive in between belong to the previous
+  // subscription and are ignored, because the copy would otherwise contain rows above the cursor that it sent. An
+  // acknowledgment does not identify its request, so do not subscribe again while this is true.
   asked = false;
-  private fresh = true; // asked for without a cursor, and no row has come yet
-  private from: bigint | undefined; // the cursor it was asked for with
+  private fresh = true; // true if the subscription has no cursor and no row has arrived yet
+  private from: bigint | undefined; // cursor that the subscribe request contained
   private by: 'pk' | '_seq' | 'row' = 'pk';
   private keys: string[] = [];
-  private names: string[] = []; // all columns but _deleted
-  private readonly equals = new Map<string, number>(); // row: how many there are of each text
+  private names: string[] = []; // names of all columns except _deleted and hidden sort columns
+  private readonly equals = new Map<string, number>(); // in row mode, the number of equal rows for each key
 
   constructor(
     readonly client: Client,
     readonly id: string,
     readonly sql: string,
     readonly mode: KeyMode = 'pk',
-    readonly options: SubscribeOptions | null = {}, // null: changes only
+    readonly options: SubscribeOptions | null = {}, // subscription options, or null to receive only changes
     readonly open: OpenOptions = {},
   ) {}
 
-  // A socket of its own, or one that several copies share.
+  // Subscribes on `shared`, or on a new socket if none is passed, and waits for the initial rows.
   async connect(shared?: Socket): Promise<void> {
     this.attach(shared ?? (await Socket.open(this.client, this.open)));
     await this.untilReady();
@@ -90,14 +94,14 @@ export class Copy {
       if (this.socket!.closed || Date.now() > end) {
         throw new Error(`${this.id} is not ready (${JSON.stringify(this.socket!.closed ?? 'timeout')}): ${this.sql}`);
       }
-      await new Promise((done) => setTimeout(done, 2)); // between two looks
+      await new Promise((done) => setTimeout(done, 2)); // polling interval
     }
   }
   disconnect(): void {
     this.socket?.drop();
     this.socket = undefined;
   }
-  // Another client that knows exactly what this one knows now.
+  // Returns an unconnected copy with the same rows and cursor, which resumes from there when it connects.
   clone(id: string): Copy {
     const copy = new Copy(this.client, id, this.sql, this.mode, this.options, this.open);
     this.rows.forEach((row, key) => copy.rows.set(key, row));
@@ -126,12 +130,12 @@ export class Copy {
     }
     this.rows.set(key, row);
   }
-  // Takes out the row that old_values speaks of.
+  // Removes the row that an entry of old_values identifies. Returns false if the copy has no such row.
   private remove(old: Row): boolean {
     if (this.by !== 'row') {
       return this.rows.delete(this.by === 'pk' ? this.key(old) : String(old._prev_seq));
     }
-    // ORDER BY alone: followed row by row after all
+    // A query with ORDER BY but no LIMIT is tracked row by row, so its old_values contain _prev_seq.
     const row = old._prev_seq === undefined ? old : [...this.rows.values()].find((r) => r._seq === old._prev_seq);
     const key = row && this.key(row);
     const n = key === undefined ? 0 : (this.equals.get(key) ?? 0);
@@ -148,7 +152,8 @@ export class Copy {
       return;
     }
     const n = BigInt(seq as string | number);
-    // Others tell of rows that come back into the result as they were.
+    // Only simple queries without a policy guarantee an increasing _seq. In others, an unchanged row can reenter the
+    // result.
     const plain = (this.mode === 'pk' || this.mode === '_seq') && !this.guarded;
     if (this.cursor !== undefined && mustRise && n <= this.cursor && !this.resumed && plain) {
       this.anomalies.push(`${what}: _seq ${n} after ${this.cursor}`);
@@ -186,7 +191,7 @@ export class Copy {
     }
   }
 
-  // What the rows have from now on. Columns that are new are NULL in the rows that are there.
+  // Applies the schema of an acknowledgment. New columns are NULL in existing rows. Returns true if columns were added.
   private learn(m: Ack): boolean {
     const hidden = (m.order ?? []).filter((o) => o.hidden).map((o) => o.column);
     const names = m.schema.map((c) => c.name).filter((name) => !name.startsWith('_deleted') && !hidden.includes(name));
@@ -212,7 +217,7 @@ export class Copy {
   }
   private ack(m: Ack): void {
     const first = this.asked && this.from === undefined;
-    const news = this.asked || m.resync === true; // else only the columns have changed
+    const news = this.asked || m.resync === true; // Any other acknowledgment only reports changed columns.
     const rowsFollow = this.options !== null || this.from !== undefined;
     this.acks++;
     this.asked = false;
@@ -224,7 +229,8 @@ export class Copy {
     const grown = this.learn(m);
     this.see(m.batch_control.last_seq_id, 'ack', false);
     if (this.options === null && (first || (grown && this.floor > 0n))) {
-      this.forget(); // asked for changes only: nothing tells it what the rows before hold, or hold in a new column
+      // A changes-only subscription never receives the values of earlier rows, including those of a new column.
+      this.forget();
       this.floor = this.cursor ?? 0n;
     }
     this.ready = news ? !rowsFollow : this.ready;
@@ -271,9 +277,7 @@ export class Copy {
     }
   }
 
-  // Rows in an order and form that can be compared with those of a SELECT. (Updates also carry the key when the query
-  // does not.)
-  /** * is without _seq in what is kept as a whole. */
+  /** True if the rows have a _seq column. In a materialized result, `*` does not include it. */
   get hasSeq(): boolean {
     return this.names.includes('_seq');
   }
@@ -285,6 +289,7 @@ export class Copy {
   }
 }
 
+/** Returns the rows of a SELECT as sorted JSON strings without _deleted, for comparison with Copy.snapshot(). */
 export function canonical(rows: Row[]): string[] {
   return rows
     .map((row) => {

@@ -1,9 +1,10 @@
-// Whether what the server sends is described by api/messages.def: every field that must be there, of its type, and no
-// other.
+// Validates the server's messages against api/messages.def: all required fields must be present, each field must have
+// its declared type, and there must be no other fields.
 import assert from 'node:assert/strict';
 import { readMessages } from '../../../scripts/messages.js';
 
-type Check = (value: unknown, at: string) => string | undefined; // what is wrong
+// Returns a description of the mismatch, or undefined if the value is valid.
+type Check = (value: unknown, at: string) => string | undefined;
 
 const all = readMessages();
 const named = new Map<string, Check>();
@@ -23,7 +24,7 @@ const basic: Record<string, Check> = {
   null: must('null', (v) => v === null),
 };
 
-// `a | b` at the outermost level.
+// Splits a union type such as `a | b` into its top-level alternatives.
 function alternatives(type: string): string[] {
   const parts = [''];
   let depth = 0;
@@ -91,7 +92,10 @@ export function assertDescribed(value: unknown, type: string): void {
 
 export const isDescribed = (value: unknown, type: string): boolean => named.get(type)!(value, type) === undefined;
 
-/** The JSON body of an HTTP answer. Layers before the endpoint have errors of the common form. */
+/**
+ * Validates the JSON body of an HTTP response. An error response may also have one of the common error formats, because
+ * a request can fail before it reaches its endpoint.
+ */
 export function assertAnswerDescribed(method: string, path: string, status: number, body: unknown): void {
   const answer = all.endpoints.find((e) => e.method === method && e.path === path)?.answer;
   if (status < 400) {

@@ -1,5 +1,5 @@
-// Small disks that a test fills and empties, and a cluster on three of them. Mounting needs root, or sudo without a
-// password.
+// Small tmpfs file systems that a test can fill up and free again, and a cluster that runs on three of them. Mounting
+// requires root, or sudo without a password.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, rmSync, statfsSync } from 'node:fs';
@@ -30,7 +30,9 @@ export class SmallDisk {
     return bavail * bsize;
   }
 
-  /** Somebody else's file, which leaves so many bytes. Call it again to take what a server has given back. */
+  /**
+   * Appends to a filler file until only `left` bytes are free. Call it again to consume space that a server has freed.
+   */
   async fill(left = 0): Promise<void> {
     const file = await open(join(this.path, 'other'), 'a');
     const piece = Buffer.alloc(8 * mib);
@@ -56,7 +58,7 @@ export class SmallDisk {
   }
 }
 
-/** For the option `skip` of a test. */
+/** Returns the reason why disks cannot be mounted, or undefined if they can. Use it as a test's `skip` option. */
 export function withoutSmallDisks(): string | undefined {
   try {
     new SmallDisk(1).unmount();
@@ -66,10 +68,15 @@ export function withoutSmallDisks(): string | undefined {
   }
 }
 
-/** For `fill`: with so much left, a server of startOnSmallDisks() is low and still deletes. */
+/**
+ * An argument for fill(). With this much free space, a node of startOnSmallDisks() is low on space but can still delete
+ * rows.
+ */
 export const low = 28 * mib;
 
-/** `disks[i]` has the data of `nodes[i]`. The disks go when the process ends. */
+/**
+ * Starts a cluster in which `disks[i]` holds the data of `nodes[i]`. The disks are unmounted when the process exits.
+ */
 export async function startOnSmallDisks(
   sizeMib = 192, ...[options = {}, ...rest]: Parameters<typeof startCluster>
 ): Promise<{ nodes: Server[]; disks: SmallDisk[] }> {

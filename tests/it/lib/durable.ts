@@ -1,4 +1,4 @@
-// Durable streams over plain HTTP.
+// A minimal HTTP client for durable streams.
 import assert from 'node:assert/strict';
 
 export type Fields = Record<string, string>;
@@ -13,7 +13,7 @@ export interface Answer {
   text: string;
 }
 
-/** The streams of whoever has the token. A stream is text/plain unless the headers say otherwise. */
+/** Accesses the streams of the token's user. The content type is text/plain unless a request's headers override it. */
 export class Streams {
   constructor(private readonly at: { url: string }, readonly token: string) {}
 
@@ -25,7 +25,7 @@ export class Streams {
     });
   }
 
-  /** A request that must have this status. */
+  /** Sends a request and asserts that the response has the expected status. */
   async expect(status: number, ...request: Parameters<Streams['fetch']>): Promise<Answer> {
     const response = await this.fetch(...request);
     const text = await response.text();
@@ -41,7 +41,7 @@ export class Streams {
     return this.expect(204, 'POST', path, body, headers);
   }
 
-  /** All pages. */
+  /** Reads a stream from its start, page by page, and returns all of its content. */
   async read(path: string): Promise<string> {
     let text = '';
     for (let offset = '-1'; ;) {
@@ -54,7 +54,7 @@ export class Streams {
     }
   }
 
-  /** Returns once the server has begun to answer. */
+  /** Starts reading a stream as server-sent events. Returns as soon as the response headers arrive. */
   async follow(path: string, offset = '-1'): Promise<Follower> {
     const response = await this.fetch('GET', `${path}?offset=${offset}&live=sse`);
     assert.equal(response.status, 200);
@@ -62,12 +62,12 @@ export class Streams {
   }
 }
 
-/** Takes server-sent events as they come. */
+/** Consumes the server-sent events of a stream as they arrive. */
 export class Follower {
   text = '';
   offset = '';
-  closed = false; // the stream, by the last control event
-  /** The answer has ended, or its connection has. */
+  closed = false; // true if the last control event reported the stream as closed
+  /** Resolves when the response ends or its connection closes. */
   readonly ended: Promise<void>;
   private readonly reader: ReadableStreamDefaultReader<string>;
 

@@ -1,4 +1,4 @@
-// Statements with files, and downloads, as a client without an SDK sends them.
+// Uploads and downloads files over plain HTTP, as a client without the SDK would.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, statSync, existsSync } from 'node:fs';
@@ -19,7 +19,10 @@ export type Part = Blob | Buffer | string;
 const blob = (part: Part) => part instanceof Blob ? part : new Blob([part as BlobPart]);
 export const sha256 = (bytes: Buffer | string) => createHash('sha256').update(bytes).digest('hex');
 
-/** files: by key. A File brings its own name and type. */
+/**
+ * Sends a statement with attached files as a multipart form. `files` maps each FILE() key to its content. A File object
+ * also supplies its own name and content type.
+ */
 export async function upload(
   client: Client, sql: string, files: Record<string, Part>, params?: unknown[], headers: Record<string, string> = {},
 ): Promise<Reply> {
@@ -50,7 +53,7 @@ export async function refused(code: string, message: RegExp, ...args: Parameters
   assert.match(reply.error!.message, message);
 }
 
-/** The reference in the only cell of a result. */
+/** Runs a query that returns a single FILE value, and parses the file reference. */
 export async function reference(client: Client, sql: string, params?: unknown[]): Promise<Reference> {
   return JSON.parse(await client.value(sql, params) as string) as Reference;
 }
@@ -74,7 +77,7 @@ export async function download(
     { method, headers: { ...authorization, ...headers } });
 }
 
-/** Everything below a folder, as paths. */
+/** Returns the sorted relative paths of all files in a directory tree, or an empty array if it does not exist. */
 export function filesBelow(folder: string): string[] {
   return existsSync(folder) ? (readdirSync(folder, { recursive: true }) as string[])
     .filter((path) => statSync(join(folder, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
@@ -86,7 +89,7 @@ export function filesWith(dir: string, found: (content: Buffer, path: string) =>
     try {
       return path !== 'rocksdb.reserve' && found(readFileSync(join(dir, path)), path);
     } catch {
-      return false; // gone meanwhile
+      return false; // The file was deleted after it was listed.
     }
   });
 }

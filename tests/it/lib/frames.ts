@@ -1,5 +1,5 @@
-// A WebSocket client that sends exactly the bytes it is told to, right or wrong, and checks every frame that comes back
-// against RFC 6455.
+// A low-level WebSocket client that can send arbitrary bytes, including invalid frames. It validates every frame that
+// it receives against RFC 6455.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { connect, type Socket as TcpSocket } from 'node:net';
@@ -17,8 +17,8 @@ export interface FrameOptions {
   fin?: boolean;
   mask?: boolean;
   rsv?: number;
-  length?: number; // announced, whatever the payload has
-  lengthBytes?: 0 | 2 | 8; // other than the shortest form
+  length?: number; // payload length to put in the header, regardless of the actual length
+  lengthBytes?: 0 | 2 | 8; // size of the extended length field; the default is the shortest valid size
 }
 
 export function encode(opcode: number, payload: Buffer | string, options: FrameOptions = {}): Buffer {
@@ -44,7 +44,7 @@ export function closePayload(code: number, reason: Buffer | string = ''): Buffer
   return Buffer.concat([body, Buffer.from(reason as string)]);
 }
 
-// The lines of a right handshake; undefined leaves one out, an array sends it twice.
+// Overrides for the headers of a valid handshake. An undefined value omits the header, and an array repeats it.
 export type Headers = Record<string, string | string[] | undefined>;
 export function upgradeRequest(path: string, headers: Headers = {}, start = `GET ${path} HTTP/1.1`): string {
   const all: Headers = {
@@ -63,7 +63,7 @@ export function upgradeRequest(path: string, headers: Headers = {}, start = `GET
 export class Raw {
   readonly frames: Frame[] = [];
   ended = false;
-  head = ''; // of the answer to the handshake
+  head = ''; // status line and headers of the handshake response
   private buffer = Buffer.alloc(0);
   private constructor(readonly tcp: TcpSocket) {
     tcp.setNoDelay(true);
@@ -75,11 +75,11 @@ export class Raw {
     tcp.on('error', () => (this.ended = true));
   }
 
-  // Nothing is sent yet.
+  // Opens a TCP connection without sending anything.
   static connect(port: number): Raw {
     return new Raw(connect(port, '127.0.0.1'));
   }
-  // Sends a handshake, and `more` in the same packet; returns when it is answered.
+  // Sends a handshake, followed by `more` in the same write. Returns when the server responds or disconnects.
   static async request(port: number, request: string, more: Buffer = Buffer.alloc(0)): Promise<Raw> {
     const raw = Raw.connect(port);
     raw.write(Buffer.concat([Buffer.from(request, 'latin1'), more]));
@@ -112,7 +112,7 @@ export class Raw {
       this.buffer = this.buffer.subarray(end + 4);
     }
     while (this.status === 101 && this.takeFrame()) {
-      // the next one
+      // Parse frames until the buffer contains no complete frame.
     }
   }
   private takeFrame(): boolean {
@@ -167,12 +167,13 @@ export class Raw {
       return found;
     }, ms);
   }
-  // The server's close frame: its code (1005 for none) and reason.
+  // Waits for the server's close frame, and returns its code (1005 if it has none) and reason.
   async closeFrame(ms = 5000): Promise<{ code: number; reason: string }> {
     const { payload } = await this.frame(op.close, ms);
     return { code: payload.length >= 2 ? payload.readUInt16BE(0) : 1005, reason: payload.subarray(2).toString() };
   }
-  // The server closes with one of these codes, and the connection ends once we have answered.
+  // Asserts that the server sends a close frame with one of `codes`, and disconnects after the client's close frame.
+  // Returns the close reason.
   async closes(codes: number[], ms = 5000): Promise<string> {
     const { code, reason } = await this.closeFrame(ms);
     assert.ok(codes.includes(code), `close code ${code} (${reason}), not ${codes}`);
@@ -180,7 +181,8 @@ export class Raw {
     await eventually(() => assert.ok(this.ended, 'the connection ends'), 5000);
     return reason;
   }
-  // Everything that was sent before is done with, and the connection still answers.
+  // Sends a ping and waits for its pong. This shows that the server has processed all earlier frames and that the
+  // connection is still usable.
   async answers(): Promise<void> {
     const mark = randomBytes(8).toString('hex');
     this.send(op.ping, mark);

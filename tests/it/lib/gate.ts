@@ -1,9 +1,11 @@
-// Proxies between the servers of a cluster that can hold up the files which one of them fetches, and nothing else.
+// Proxies between the nodes of a cluster that can pause one node's snapshot transfer without affecting other traffic.
 import { existsSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { freePort, listen } from './ports.js';
 
-const FILE_BYTES = 8192; // at once. Once a server fetches files it gets no entries, and all else is shorter
+// Chunks of at least this size are file data. A node receives no log entries while it fetches files, and all other
+// messages are smaller.
+const FILE_BYTES = 8192;
 
 export class Gate {
   private readonly held = new Set<() => void>();
@@ -11,7 +13,7 @@ export class Gate {
   private folder = '';
   private left = Infinity;
 
-  /** Where server `from` reaches server `to`, which listens at `port`. */
+  /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
   async address(from: number, to: number, port: number): Promise<string> {
     const listener = createServer({ noDelay: true }, (near) => {
       const far = connect({ port, host: '127.0.0.1', noDelay: true });
@@ -29,7 +31,10 @@ export class Gate {
     return `127.0.0.1:${await listen(listener, await freePort())}`;
   }
 
-  /** Server `id` gets so many more bytes of files, which it fetches into `folder`. */
+  /**
+   * Pauses the transfer after node `id` has received `bytes` more bytes of files. Bytes are counted only while `dir`,
+   * the directory that receives the files, exists.
+   */
   hold(id: number, folder: string, bytes: number): void {
     this.folder = folder;
     this.fetcher = id;

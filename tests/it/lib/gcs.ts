@@ -1,6 +1,6 @@
-// A server that speaks as much of Google Cloud Storage's XML API as object storage needs, and its token service. It
-// believes nobody: statements are checked against the service account's public key, tokens for their life, content
-// against its sum.
+// A fake Google Cloud Storage server with a token service and the parts of the XML API that KalamDB uses. It verifies
+// all input: JWT assertions against the service account's public key, the expiry of access tokens, and content against
+// its checksum.
 import { createHash, createPublicKey, generateKeyPairSync, randomBytes, verify } from 'node:crypto';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { listen } from './ports.js';
@@ -22,10 +22,11 @@ export class Gcs {
   readonly bucket = 'gcs-bucket';
   readonly objects = new Map<string, Buffer>();
   tokensGiven = 0;
-  withdrawEvery = Infinity; // requests after which no token is good any more
+  withdrawEvery = Infinity; // All tokens are revoked each time this many requests have been received.
   private requests = 0;
   private readonly uploads = new Map<string, Map<number, Buffer>>();
-  private readonly tokens = new Map<string, number>(); // until when, in milliseconds
+  // expiry time of each access token, in milliseconds since the epoch
+  private readonly tokens = new Map<string, number>();
   private readonly keys = generateKeyPairSync('rsa', { modulusLength: 2048 });
   private readonly server = createServer((request, response) => void this.answer(request, response));
   url = '';
@@ -41,7 +42,7 @@ export class Gcs {
     await new Promise((done) => this.server.close(done));
   }
 
-  // As Google gives it out, with members that nobody needs.
+  // Returns the service account key in the format that Google issues, including fields that KalamDB does not use.
   get account(): Record<string, string> {
     return {
       type: 'service_account',
@@ -93,7 +94,7 @@ export class Gcs {
     }
   }
 
-  // ---- who asks ----
+  // ---- authentication ----
 
   private giveToken(body: Buffer, response: ServerResponse): void {
     const form = new URLSearchParams(body.toString());
@@ -162,7 +163,7 @@ export class Gcs {
     const id = query.get('uploadId') ?? '';
     const md5 = createHash('md5').update(body);
     if (request.method === 'POST' && query.has('uploads')) {
-      const made = randomBytes(12).toString('base64'); // with characters that an address must encode
+      const made = randomBytes(12).toString('base64'); // Base64 includes characters that must be URL-encoded.
       this.uploads.set(made, new Map());
       response.end(`<InitiateMultipartUploadResult><Bucket>${this.bucket}</Bucket><UploadId>${made}` +
         '</UploadId></InitiateMultipartUploadResult>');

@@ -1,7 +1,8 @@
-// Random statements that are right more often than not, and so get further than the altered ones of statements.ts.
+// Generates random statements that are usually valid, so they get further into execution than the mutated statements of
+// statements.ts.
 //
-// SELECTs, writes and live queries are those of pgrandom.ts and liverandom.ts, here over tables of all three kinds.
-// Everything else grows from the rules below: {word} is one of the forms of that rule.
+// SELECTs, writes and live queries come from pgrandom.ts and liverandom.ts, and run on USER, SHARED and STREAM tables.
+// All other statements are expanded from the rules below, in which {word} is replaced by a random form of that rule.
 import { Generator as LiveGenerator, wholes } from './liverandom.js';
 import { forKalam, Generator, type Table } from './pgrandom.js';
 import type { Random } from './random.js';
@@ -17,7 +18,7 @@ const rules: Record<string, string[]> = {
     '{show}', '{user}', '{several}', '{several}', 'EXPLAIN {analyze}{select}', '{past}', '{past}', '{past}'
   ],
 
-  // names
+  // identifiers
   long: [2, 31, 63, 64, 65, 100, 127, 128, 159, 255, 256, 1000, 3000].map(letters),
   odd: ['"A b"', '"a""b"', '"select"', `"${'ä'.repeat(60)}"`, '"."', '""', '{long}', '{long}'],
   name: [...'abcdabcdabcd', '{odd}'],
@@ -26,7 +27,7 @@ const rules: Record<string, string[]> = {
   any: ['{table}', '{table}', '{table}', '{table}', '{fixed}', 'extremes.t', 'system.users', 'system.jobs'],
   column: ['id', 'x', 'y', 'x', 'y', '{name}', '_seq'],
 
-  // values
+  // types, values and conditions
   type: [
     'BOOLEAN', 'SMALLINT', 'INT', 'BIGINT', 'REAL', 'DOUBLE', 'DECIMAL(10, 2)', 'DECIMAL(38, 38)', 'TEXT', 'TEXT',
     'TIMESTAMP', 'DATE', 'TIME', 'UUID', 'JSON', 'BYTES', 'EMBEDDING(3)', 'EMBEDDING(8192)', 'FILE', 'INT[]'
@@ -41,7 +42,7 @@ const rules: Record<string, string[]> = {
     "{column}::TEXT LIKE 'a%'", "{column} @@ 'a or b'", '{column} = {value} AND NOT ({condition})', '{column} > id'
   ],
 
-  // tables
+  // table definitions and rows
   kind: ["TYPE = 'USER'", "TYPE = 'USER'", "TYPE = 'SHARED'", "TYPE = 'STREAM', TTL_SECONDS = 1",
     "TYPE = 'STREAM', TTL_SECONDS = 100, MAX_BUFFER = 3", "TYPE = 'USER', FLUSH_POLICY = 'rows:2,interval:1'",
     "TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC', DELETED_RETENTION_HOURS = 1",
@@ -82,7 +83,7 @@ const rules: Record<string, string[]> = {
     'SELECT {column}, count(*) FROM {any} WHERE {condition} GROUP BY 1', 'SELECT * FROM {any} WHERE {condition}'
   ],
 
-  // history. Whoever sends a statement puts the number of a recent change in place of SOME_CHANGE.
+  // History. The sender must replace SOME_CHANGE with the ID of a recent change.
   moment: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
   past: [
     '{select} AS OF {moment}', 'SELECT * FROM {any} WHERE {condition} AS OF {moment}', 'SHOW CHANGE SOME_CHANGE',
@@ -90,7 +91,8 @@ const rules: Record<string, string[]> = {
     'UNDO SOME_CHANGE', "UNDO ALL BY TOKEN '{name}' SINCE {moment}", 'SELECT * FROM system.changes'
   ],
 
-  // what runs beside: storages, jobs, backups, topics. Where they may write is below /tmp, or refused.
+  // Background work: storages, jobs, backups and topics. Every target path is either below /tmp or rejected by the
+  // server.
   move: [
     'STORAGE FLUSH TABLE {any}', 'STORAGE FLUSH ALL IN {namespace}', 'STORAGE COMPACT TABLE {any}',
     'STORAGE COMPACT ALL IN {namespace}', "KILL JOB 'FL-0123456789ab'", "KILL QUERY '{long}'", "KILL SESSION '{name}'"

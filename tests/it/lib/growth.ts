@@ -1,8 +1,9 @@
-// Random statements that are deep, wide or repetitive, so that a short text stands for a huge amount of work.
+// Generates random statements that are deep, wide or repetitive, so that a short SQL string requires a huge amount of
+// work.
 //
-// A form is a text in which @ is replaced by a smaller expression or query, and [separator|item] by a list, with # as
-// the item's number. Every expression is an integer over the column `a`, and every query has such a column, so any form
-// fits into any other. A statement nests a few forms many times.
+// A form is a template in which @ is replaced by a smaller expression or query, and [separator|item] by a list, with #
+// as the item's number. Every expression is an integer computed from the column `a`, and every query has such a column,
+// so any form can be nested in any other. A statement nests a few forms many times.
 import type { Random } from './random.js';
 
 const expressions = [
@@ -91,7 +92,7 @@ const sessionStatements = [
 
 const series = (n: number, item: (i: number) => string) => Array.from({ length: n }, (_, i) => item(i + 1));
 
-/** The tables that the statements use. An administrator creates them. */
+/** Statements that create the tables used by the generated statements. An administrator must run them. */
 export const growthSetUp = [
   'CREATE NAMESPACE big',
   "CREATE TABLE big.t (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')",
@@ -104,7 +105,7 @@ export const growthSetUp = [
   'CREATE VIEW big.v0 AS SELECT a FROM big.small',
   ...series(6, (i) => `CREATE VIEW big.v${i} AS SELECT a FROM big.v${i - 1} UNION SELECT a + 1 FROM big.v${i - 1}`),
 ];
-/** The rows of each user who sends the statements. */
+/** Statements that insert the initial rows. Each user that sends generated statements must run them. */
 export const growthRows = [
   `INSERT INTO big.t VALUES ${series(500, (i) => `(${i}, ${i % 50}, 0)`)}`,
   "INSERT INTO big.small VALUES (1, 1, repeat('b', 100000)), (2, 2, 'b')",
@@ -113,10 +114,10 @@ export const growthRows = [
 ];
 
 export class Growth {
-  /** maxBytes: of a statement's text. */
+  /** `maxBytes` is the approximate size limit of a generated statement. */
   constructor(private readonly random: Random, private readonly maxBytes: number) {}
 
-  // A number up to `most`, with each order of magnitude equally likely.
+  // Returns a random number up to `most`, with each order of magnitude equally likely.
   private count(most: number): number {
     return Math.ceil(Math.max(1, most) ** this.random.next());
   }
@@ -130,7 +131,7 @@ export class Growth {
     return form.replace(list, (_, separator: string, item: string) => items(item).join(separator)).replace('$', `${n}`);
   }
 
-  // Wraps `text` in one to three forms, in turn, up to hundreds of times.
+  // Wraps `text` in one to three alternating forms, up to hundreds of levels deep.
   private nest(text: string, narrow: string[], wide: string[], bytes: number): string {
     const { random } = this;
     const forms = series(random.pick([1, 1, 2, 3]), () => random.pick(random.chance(0.3) ? wide : narrow));
@@ -157,7 +158,7 @@ export class Growth {
     return random.chance(0.2) ? `SELECT * FROM (${query}) q WHERE ${this.expression(bytes / 4)} > 0` : query;
   }
 
-  // Most texts are short, because those are bound on an event loop.
+  // Expands one of `forms`. Most statements are kept short, because only short ones are bound on an event loop.
   private statement(forms: string[]): string {
     const bytes = this.random.chance(0.8) ? Math.min(30_000, this.maxBytes) : this.maxBytes;
     return this.lists(this.random.pick(forms), bytes)
@@ -171,11 +172,11 @@ export class Growth {
   write(): string {
     return this.statement(writes);
   }
-  /** A text for the HTTP endpoint or a simple Query, which may have several statements. */
+  /** Returns SQL for the HTTP endpoint or a simple Query message. It may contain several statements. */
   request(): string {
     return this.statement([...reads, ...writes, ...requests]);
   }
-  /** A text that only the PostgreSQL protocol accepts. */
+  /** Returns SQL that only the PostgreSQL protocol accepts. */
   sessionStatement(): string {
     return this.statement(sessionStatements);
   }

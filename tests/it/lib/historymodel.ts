@@ -1,9 +1,12 @@
-// One user's tables in memory, with every change that was ever made to them: what AS OF and UNDO have to answer. It
-// also makes the random statements, since they depend on the rows that are there.
+// An in-memory model of one user's tables and all changes to them, which predicts the results of AS OF and UNDO. It
+// also generates the random statements, because they depend on the current rows.
 import assert from 'node:assert/strict';
 import type { Random } from './random.js';
 
-/** Rows of one history have the same h. `tags` has no key, `plain` no HISTORY, and `board` is SHARED. */
+/**
+ * The tables of the test. Column h divides the rows into independent histories. `tags` has no primary key, `plain` has
+ * no HISTORY, and `board` is SHARED.
+ */
 export const schema = `CREATE NAMESPACE m;
   CREATE TABLE m.notes (h INT, id INT, v TEXT, n INT, PRIMARY KEY (h, id), UNIQUE (h, n))
     WITH (TYPE = 'USER', HISTORY = '7 days');
@@ -28,22 +31,22 @@ export interface Row {
   v: string;
   n: number | null;
 }
-/** The rows of one history, by what tells them apart. Rows and states never change. */
+/** The rows of one history, keyed by row identity. Rows and states are immutable. */
 export type State = ReadonlyMap<string, Row>;
 interface Edit {
   name: string;
   before?: Row;
   after?: Row;
 }
-/** What one commit did in the user's own tables, or in the shared one. */
+/** The edits of one commit, either in the user's own tables or in the shared table. */
 export interface Change {
   id: string;
-  by: string; // the token's name; '' in person
+  by: string; // name of the agent token, or '' if the user made the change directly
   shared: boolean;
   edits: Edit[];
-  undo?: Change; // the last one that took it back
+  undo?: Change; // most recent change that undid this one
 }
-/** table_name, key, outcome, detail */
+/** A result row of UNDO: table_name, key, outcome and detail. */
 export type Outcome = [string, string | null, string, string | null];
 
 const same = (a?: Row, b?: Row) => a?.v === b?.v && a?.n === b?.n;
@@ -61,7 +64,7 @@ function isValid(state: State): boolean {
     (a.table !== 'items' || a.n === null || rows.some((b) => references(a, b))));
 }
 
-/** A transaction under way. */
+/** A transaction in progress. */
 export class Draft {
   rows: Map<string, Row>;
   written = new Set<string>();
@@ -71,7 +74,7 @@ export class Draft {
     this.rows = new Map(start);
   }
 
-  /** One statement or several, which it has applied. Few of them break a constraint. */
+  /** Generates one or more statements and applies them to the draft. A small share of them violates a constraint. */
   statements(): string[] {
     for (;;) {
       const restore = this.savepoint();
@@ -128,12 +131,13 @@ export class Draft {
 
   private make(): string[] {
     const { random } = this;
-    // Most of a history is about one table, or two: its writers have to meet in the same rows.
+    // Each history mostly uses one or two tables, so that different writers change the same rows.
     const table = random.pick(random.chance(0.2) ? tables : favourites[this.h % favourites.length]);
     const [id, v, n] = [random.int(4), random.pick(['a', 'b', 'c']), random.chance(0.2) ? null : random.int(4)];
     const there = this.find(table).map(([, row]) => row);
     const [one, other] = [random.pick(there), random.pick(there)];
-    const some = (p: number) => table !== 'board' && random.chance(p) ? undefined : one.id; // a scan meets all users
+    // A scan of the shared table would also touch other users' rows, so always select by ID there.
+    const some = (p: number) => table !== 'board' && random.chance(p) ? undefined : one.id;
     switch (there.length < random.int(3) + 1 ? 0 : random.int(9)) {
       case 0:
         return [this.insert({ table, h: this.h, id, v, n }, false)];
@@ -147,10 +151,10 @@ export class Draft {
       case 5:
       case 6:
         return [this.delete(table, some(0.2))];
-      case 7: // unique values change places
+      case 7: // Swap the unique values of two rows.
         return [this.update(table, one.id, { n: null }), this.update(table, other.id, { n: one.n }),
           this.update(table, one.id, { n: other.n })];
-      default: // keys do
+      default: // Swap the primary keys of two rows.
         return one.id === other.id ? [this.delete(table, one.id), this.insert({ ...one, id }, false)] :
           [this.delete(table, one.id), this.delete(table, other.id), this.insert({ ...one, id: other.id }, false),
             this.insert({ ...other, id: one.id }, false)];
@@ -166,7 +170,7 @@ export class Model {
     return this.states.get(h) ?? new Map();
   }
 
-  /** id: as the server has answered. */
+  /** Applies a committed transaction to the model. `id` is the change ID that the server returned. */
   commit(draft: Draft, by: string, id: string | undefined): void {
     const edits = [...draft.written]
       .map((name) => ({ name, before: draft.start.get(name), after: draft.rows.get(name) }))
@@ -184,12 +188,12 @@ export class Model {
     return parts;
   }
 
-  /** The changes that UNDO ALL BY TOKEN takes back, of those from this index on. */
+  /** Returns the changes from index `from` onward that UNDO ALL BY TOKEN reverts. */
   byToken(token: string, from: number): Change[] {
     return this.changes.slice(from).filter((c) => c.by === token && (undoneBy(c)?.by ?? token) === token);
   }
 
-  /** Checks the answer to an undo of these changes, and follows it. Returns the histories that it has concerned. */
+  /** Checks the server's result of undoing `changes`, and applies it to the model. Returns the affected histories. */
   undo(changes: Change[], by: string, answer: Outcome[], id: string | undefined): number[] {
     const left = answer.map(([table, key, outcome, detail]) =>
       `${table} ${key} ${/constraint|foreign key/.test(detail ?? '') ? 'refused' : outcome}`);
@@ -224,7 +228,7 @@ export class Model {
     return histories;
   }
 
-  /** Each row from its newest edit backward, up to an edit that is not among the changes. */
+  /** Follows each row backward from its newest edit, and stops at the first edit that is not part of `changes`. */
   private walkBack(changes: Change[]) {
     const rows = new Map<string,
       { name: string; any: Row; now?: Row; last?: Row; target?: Row; run: Change[]; hasGap: boolean }>();
@@ -244,7 +248,10 @@ export class Model {
     return [...rows.values()];
   }
 
-  /** Which of two rivals stays is the server's choice. But no row is refused when all fit, or without a rival. */
+  /**
+   * Asserts that the server had a reason to reject the row `name`. The server may keep either of two conflicting rows,
+   * but it must not reject a row if all rows satisfy the constraints, or if no other row conflicts with it.
+   */
   private assertRefusable(wanted: { name: string; any: Row; now?: Row; target?: Row }[], name: string): void {
     const { any, now, target } = wanted.find((r) => r.name === name)!;
     const [state, all] = [this.state(any.h), withRows(this.state(any.h), wanted)];

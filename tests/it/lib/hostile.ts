@@ -8,8 +8,8 @@ import { isSanitized, Server, type Config } from './server.js';
 import { bind, describe, execute, fieldsOf, parse, PASSWORD, query, sync, Wire } from './wire.js';
 
 /**
- * Starts a server that is limited to 1 GB and has the tables of growth.ts, and its user "hostile". Sanitizers reserve
- * terabytes of address space, so their builds run without the limit.
+ * Starts a server with a memory limit of 1 GB, creates the tables of growth.ts and the user "hostile", and returns
+ * both. Sanitizer builds run without the limit, because they reserve terabytes of address space.
  */
 export async function startTarget(config: Config): Promise<{ server: Server; user: Client }> {
   const server = await Server.start({ config, wrapper: isSanitized ? [] : ['prlimit', `--data=${2 ** 30}`] });
@@ -90,7 +90,7 @@ export class Hostile {
     let error: Record<string, string> | undefined;
     this.wire.send(...messages);
     for (let m = await this.wire.next(); m?.letter !== 'Z'; m = await this.wire.next()) {
-      if (m === undefined) { // A message that exceeds the user's memory ends its session.
+      if (m === undefined) { // The server closes the session if a message exceeds the user's memory limit.
         assert.equal(error?.C, '53200', `the connection was closed: ${error?.M}`);
         this.wire = await this.connectWire();
         return error.M;

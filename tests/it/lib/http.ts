@@ -1,4 +1,4 @@
-// The HTTP side of a client: statements as one user, with what the tests ask of an answer.
+// An HTTP client that runs statements as one user, with helpers that assert on the response.
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { assertAnswerDescribed } from './described.js';
@@ -40,7 +40,7 @@ export interface Reply {
 // Idle connections close before the server would close them, so a request never races with that.
 const agent = new http.Agent({ keepAlive: true, timeout: 4000 });
 
-/** Closes the connections that the clients keep, for a test that is about to use up the server's limit. */
+/** Closes all keep-alive connections. Call it before a test that exhausts the server's connection limit. */
 export const closeConnections = (): void => agent.destroy();
 
 /** The part of a fetch() response that the tests use. The body has already arrived. */
@@ -112,7 +112,7 @@ export class Client {
     return { http: reply.status, headers: reply.headers, ...json };
   }
 
-  // The results of a request that must succeed.
+  // Sends a request that must succeed, and returns the results of all its statements.
   async all(sql: string, params?: unknown[], namespace?: string): Promise<Result[]> {
     const reply = await this.sql(sql, params, namespace);
     if (reply.status !== 'success' || reply.http !== 200) {
@@ -121,7 +121,7 @@ export class Client {
     }
     return reply.results;
   }
-  // The only result.
+  // Sends a request that must succeed with exactly one result, and returns that result.
   async ok(sql: string, params?: unknown[], namespace?: string): Promise<Result> {
     const results = await this.all(sql, params, namespace);
     assert.equal(results.length, 1, `one result for: ${sql}`);
@@ -137,7 +137,7 @@ export class Client {
     assert.ok(Array.isArray(result.rows), `rows for: ${sql}`);
     return result.rows!;
   }
-  // The payload of a topic's message comes as text.
+  // Returns the rows as objects keyed by column name. The payloads of topic messages are decoded to strings.
   async objects(sql: string, params?: unknown[]): Promise<Row[]> {
     const result = await this.ok(sql, params);
     assert.ok(result.schema && result.rows, `rows for: ${sql}`);
@@ -153,14 +153,14 @@ export class Client {
     assert.equal(rows[0].length, 1, `one column for: ${sql}`);
     return rows[0][0];
   }
-  // A request that must fail for a reason that is the server's, or that of what it needs.
+  // Asserts that a request fails with a 5xx status, which indicates a failure of the server or a service that it uses.
   async fail5xx(sql: string, message: RegExp): Promise<void> {
     const reply = await this.sql(sql);
     assert.ok(reply.http >= 500 && reply.error,
       `${reply.http} ${JSON.stringify(reply.results).slice(0, 500)}\nstatement: ${sql}`);
     assert.match(reply.error.message, message);
   }
-  // The error of a request that must fail: with this code, and a message that matches.
+  // Asserts that a request fails with a 4xx status and, if specified, a matching code and message. Returns the error.
   async fail(sql: string, code?: string | string[], message?: RegExp, params?: unknown[]): Promise<SqlError> {
     const reply = await this.sql(sql, params);
     if (reply.status !== 'error' || !reply.error) {
@@ -181,9 +181,12 @@ export class Client {
   }
 }
 
-// The same client, whose errors tell whether the statement had begun: it is the second of its request, and what went
-// wrong while it ran begins with `ranInto`.
+// The prefix of an error that occurred while a statement sent through asSecond() was executing.
 export const ranInto = 'Statement 2 failed: ';
+/**
+ * Returns a client that sends each statement as the second one of its request. An execution error then starts with
+ * `runtimePrefix`, which distinguishes it from an error in parsing or binding.
+ */
 export function asSecond(client: Client): Client {
   const second: Client = Object.create(client);
   second.sql = async (sql, params, namespace) => {

@@ -1,4 +1,4 @@
-// Rows that are inserted through every server of a cluster while a test does something to it.
+// A background workload that inserts rows through every node of a cluster while a test disturbs the cluster.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { eventually, sleep } from './random.js';
@@ -6,10 +6,10 @@ import type { Server } from './server.js';
 
 let nextId = 1;
 
-/** The table has `id BIGINT PRIMARY KEY, v TEXT`. */
+/** Starts inserting as soon as it is constructed. The table must have the columns `id BIGINT PRIMARY KEY, v TEXT`. */
 export class Inserts {
   readonly acked = new Set<number>();
-  /** Those that a server said it has not written. */
+  /** The IDs of the rows that a node rejected with DISK_FULL, which therefore must not be stored. */
   readonly refused = new Set<number>();
   private readonly ackedAt = new Map<Server, number>();
   private readonly running: Promise<void>[];
@@ -33,11 +33,11 @@ export class Inserts {
       if (reply?.error?.code === 'DISK_FULL') {
         this.refused.add(id);
       }
-      await sleep(20); // a pause between two attempts
+      await sleep(20); // delay before the next attempt
     }
   }
 
-  /** Returns when each server that runs has acknowledged so many more. */
+  /** Waits until every running node has acknowledged `rows` more inserts. */
   async goOn(rows = 10): Promise<void> {
     const before = new Map(this.ackedAt);
     const waits = (n: Server) => n.alive() && (this.ackedAt.get(n) ?? 0) < (before.get(n) ?? 0) + rows;
@@ -49,7 +49,7 @@ export class Inserts {
     await Promise.all(this.running);
   }
 
-  /** Stops, and wants each server to show all that was acknowledged and nothing that was refused. */
+  /** Stops inserting, and asserts that every node returns all acknowledged rows and none of the rejected ones. */
   async check(): Promise<void> {
     await this.stop();
     for (const node of this.nodes) {

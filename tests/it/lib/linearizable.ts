@@ -1,17 +1,19 @@
-// Whether calls to one register can have happened one after the other, each at some moment between its start and its
-// end. The search is Wing and Gong's ("Testing and verifying concurrent objects", 1993), with Lowe's memory of states
-// that have failed ("Testing for linearizability", 2017).
+// Checks whether the calls to one register are linearizable, that is, whether they could have taken effect one at a
+// time, each between its start and its end. The search is that of Wing and Gong ("Testing and verifying concurrent
+// objects", 1993), with Lowe's cache of failed states ("Testing for linearizability", 2017).
 
 export interface Call {
   start: number;
-  /** Infinity: there was no answer. The call may take effect at any later moment, or never. */
+  /**
+   * The time of the response, or Infinity if there was none. Such a call may take effect at any later time, or never.
+   */
   end: number;
-  /** The register had this value. */
+  /** The value that the call observed in the register. */
   found?: number;
-  /** The register had another value than this one. */
+  /** A value that the register did not have, as shown by a failed compare-and-set. */
   missed?: number;
   wrote?: number;
-  /** For the report. */
+  /** The URL of the node that received the call. It is used only in failure reports. */
   at?: string;
 }
 

@@ -1,5 +1,6 @@
-// What the servers of a cluster say to each other, through proxies that a test can stop: one for each direction in
-// which a server may dial another. Whoever is cut off is not told: what was said meanwhile arrives late.
+// Proxies for the traffic between cluster nodes, with which a test can simulate network partitions. There is one proxy
+// for each direction in which a node can connect to another. A partition does not close connections: it pauses them,
+// and the buffered data arrives when the partition heals.
 import { connect, createServer, type Socket } from 'node:net';
 import { freePort, listen } from './ports.js';
 
@@ -12,9 +13,9 @@ interface Line {
 
 export class Links {
   private readonly lines = new Set<Line>();
-  private readonly cut = new Set<string>(); // "1>2": nothing passes from server 1 to 2
+  private readonly cut = new Set<string>(); // blocked directions; "1>2" means that no data passes from node 1 to node 2
 
-  /** Where server `from` reaches server `to`, which listens at `port`. */
+  /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
   async address(from: number, to: number, port: number): Promise<string> {
     const listener = createServer({ noDelay: true }, (near) => {
       const line = { near, far: connect({ port, host: '127.0.0.1', noDelay: true }), from, to };
@@ -35,13 +36,13 @@ export class Links {
     for (const [one, other, way] of [[near, far, `${from}>${to}`], [far, near, `${to}>${from}`]] as const) {
       if (this.cut.has(way)) {
         one.unpipe(other).pause();
-      } else if (one.listenerCount('data') === 0) { // else it passes already
+      } else if (one.listenerCount('data') === 0) { // A data listener means that the socket is already piped.
         one.pipe(other);
       }
     }
   }
 
-  /** Server `id` hears nothing from the others, and they nothing from it; `ways` can leave one of the two. */
+  /** Blocks all traffic between node `id` and the other nodes, except in a direction that `allow` enables. */
   isolate(id: number, ways: { hears?: boolean; speaks?: boolean } = {}): void {
     for (const other of [1, 2, 3].filter((n) => n !== id)) {
       ways.hears || this.cut.add(`${other}>${id}`);

@@ -1,5 +1,5 @@
-// Random schemas, statements and subscriptions for the oracle of live queries. Values come from small pools, so that
-// filters match, groups form, keys are used again and updates sometimes change nothing.
+// Generates random schemas, statements and subscriptions for the live query oracle test. Values come from small pools,
+// so that filters match, groups form, keys are reused and some updates change nothing.
 import type { KeyMode } from './copy.js';
 import type { Random } from './random.js';
 
@@ -8,11 +8,11 @@ export interface Column {
   type: string;
 }
 export interface Table {
-  name: string; // with its namespace
+  name: string; // table name, qualified with its namespace
   kind: 'USER' | 'SHARED' | 'STREAM';
-  columns: Column[]; // those that statements write; `id` is the first
-  key: string[]; // primary key, empty without one
-  added: string[]; // by ALTER TABLE, read through * only
+  columns: Column[]; // columns that statements write; the first is `id`
+  key: string[]; // primary key columns; empty if the table has no primary key
+  added: string[]; // columns added by ALTER TABLE, which queries read only through *
 }
 export interface View {
   name: string;
@@ -20,7 +20,7 @@ export interface View {
   columns: Column[];
 }
 
-// What a subscription may ask for: `plain` is followed row by row, the others are results that are kept as a whole.
+// The kinds of live queries whose results the server materializes. The only other kind, `plain`, is tracked row by row.
 export const wholes =
   ['expression', 'top', 'search', 'aggregate', 'group', 'distinct', 'join', 'subquery', 'union', 'view'] as const;
 export type Kind = 'plain' | (typeof wholes)[number];
@@ -28,7 +28,7 @@ export type Kind = 'plain' | (typeof wholes)[number];
 export interface Query {
   kind: Kind;
   sql: string;
-  check: string; // a SELECT of the same rows, with _seq when the query is a plain one
+  check: string; // SELECT that returns the same rows; for a plain query, it also returns _seq
   mode: KeyMode;
   over: Table[];
 }
@@ -50,12 +50,12 @@ const pools: Record<string, string[]> = {
   BYTES: ["X'00FF'", "X''"],
   'EMBEDDING(2)': ["'[1, 0]'", "'[0, 1]'", "'[0.5, 0.25]'", "'[-1, 0.125]'", "'[0, 0]'"],
 };
-const searches = ["'x1'", "'x2 or y1'", "'-x1'", "'x*'", "'it -x1'"]; // of texts
+const searches = ["'x1'", "'x2 or y1'", "'-x1'", "'x*'", "'it -x1'"]; // text search queries
 const ordered = [
   'INT', 'SMALLINT', 'BIGINT', 'TEXT', 'BOOLEAN', 'TIMESTAMP', 'DATE', 'DECIMAL(10, 2)', 'INET'
-]; // can be grouped and ordered by
+]; // types that support GROUP BY and ORDER BY
 const summed = ['INT', 'SMALLINT', 'DECIMAL(10, 2)'];
-const ids = 24; // rows have an id below this
+const ids = 24; // exclusive upper bound of the row IDs
 
 export class Generator {
   readonly tables: Table[] = [];
@@ -77,7 +77,8 @@ export class Generator {
       for (let c = r.int(5); c > 0; c--) {
         columns.push({ name: `c${c}`, type: r.pick(types) });
       }
-      // one without key, one with a simple key of each kind; the others as it falls
+      // Table 1 has no key, and one USER and one SHARED table have a single-column key. The other keys are random,
+      // except that STREAM tables have none.
       const key = kind === 'STREAM' || i === 1 ? [] :
         i === 0 || i === 2 ? ['id'] :
           r.pick([['id'], ['id', 'part'], ['part', 'id'], []]);
@@ -188,7 +189,7 @@ export class Generator {
       `${[...rows.values()].join(', ')}`;
     const dice = r.next();
     if (t.key.length === 0 || dice < 0.15) {
-      return into; // may meet a key that is there: nothing of it happens then
+      return into; // This may hit a duplicate key, in which case the whole statement has no effect.
     }
     if (dice < 0.3) {
       return `${into} ON CONFLICT DO NOTHING`;
@@ -213,7 +214,7 @@ export class Generator {
     });
     return `UPDATE ${t.name} SET ${set.join(', ')} WHERE ${this.target(t)}`;
   }
-  // Changes found by a query.
+  // Returns a write whose rows are selected by a join or a subquery, or a TRUNCATE.
   private byQuery(t: Table): string {
     const r = this.random;
     const names = t.columns.map((c) => c.name).join(', ');
@@ -238,10 +239,10 @@ export class Generator {
       dice < 0.99 ? `DELETE FROM ${t.name} WHERE ${this.target(t)}` :
         this.byQuery(t);
   }
-  // The statements of one request, `n` besides BEGIN and COMMIT.
+  // Returns the statements of one request: `n` writes, some of which are wrapped in transactions.
   request(n: number): string[] {
     const r = this.random;
-    const stored = this.tables.filter((t) => t.kind !== 'STREAM'); // the others have no place in a transaction
+    const stored = this.tables.filter((t) => t.kind !== 'STREAM'); // STREAM tables cannot be written in a transaction.
     const all: string[] = [];
     while (n > 0) {
       const together = r.chance(0.12) ? Math.min(n, r.range(2, 5)) : 1;
@@ -252,7 +253,8 @@ export class Generator {
     return all;
   }
 
-  // Megabytes for everybody who listens to this table: more than is kept for a reader who does not read.
+  // Returns statements that send megabytes of changes to every subscriber of the table, which is more than the server
+  // buffers for a slow reader.
   flood(t: Table): string[] {
     const wide = `UPDATE ${t.name} SET b = repeat('wide ', 4000) WHERE id < 12`;
     const again = `UPDATE ${t.name} SET a = (coalesce(a, 0) + 1) % 10 WHERE id < 12`;
@@ -371,7 +373,7 @@ export class Generator {
     }
     const reads = (relation: { name: string }) => new RegExp(`${relation.name}\\b`).test(sql);
     const over = [...this.tables.filter(reads), ...this.views.filter(reads).flatMap((view) => view.over)];
-    // ORDER BY alone changes no rows: such a query is followed row by row, and tells their _seq
+    // A query with ORDER BY but no LIMIT is tracked row by row, so its messages include _seq.
     const plain = kind === 'top' && !/ LIMIT /.test(sql) && !sql.startsWith('SELECT *');
     return { kind, sql, check: plain ? sql.replace(' FROM ', ', _seq FROM ') : sql, mode: 'auto', over };
   }

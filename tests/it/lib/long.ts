@@ -1,4 +1,4 @@
-// Tests that share the fixtures of a file in `make test`, but wait or compute too long to run there.
+// Supports tests that share a file's fixtures with the tests of `make test`, but take too long to run there.
 import { test, type TestContext, type TestOptions } from 'node:test';
 import { long } from './random.js';
 

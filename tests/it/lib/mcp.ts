@@ -1,10 +1,11 @@
-// A small client of /mcp, in revision 2026-07-28: makes a token, calls tools. tests/clients tries the official ones.
+// A minimal client for /mcp, protocol revision 2026-07-28, which creates agent tokens and calls tools. The official
+// clients are tested in tests/clients.
 import assert from 'node:assert/strict';
 import { postText, type Client, type HttpResponse, type Row } from './http.js';
 
 export const REVISION = '2026-07-28';
 
-/** The structuredContent of a tool's result. docs/mcp.md says which tool has which members. */
+/** The structuredContent of a tool's result. docs/mcp.md lists the members that each tool returns. */
 export interface Structured {
   note: string;
   error?: string;
@@ -19,9 +20,9 @@ export interface Structured {
 }
 export interface Outcome {
   http: number;
-  bytes: number; // of the whole answer
-  isError: boolean; // of the tool, the protocol or HTTP
-  text: string; // for the model, or the error's message
+  bytes: number; // size of the whole response body
+  isError: boolean; // true for a tool error, a protocol error or an HTTP error
+  text: string; // text content for the model, or the error message
   structured: Structured;
 }
 
@@ -29,13 +30,15 @@ export class Agent {
   private next = 1;
   constructor(private readonly base: () => string, readonly secret: string, readonly id = '') {}
 
-  /** A token of this user's own. options: what stands in WITH (..). */
+  /**
+   * Creates a token for `user` and returns an agent that uses it. `options` is the content of the WITH (...) clause.
+   */
   static async create(user: Client, name = 'assistant', options = "SCOPE = 'read, write'"): Promise<Agent> {
     const [token] = await user.objects(`CREATE TOKEN '${name}' WITH (${options})`);
     return new Agent(() => user.url, token.secret as string, token.token_id as string);
   }
 
-  /** The same token at another server. */
+  /** Returns an agent that uses this token with another server. */
   at(server: { url: string }): Agent {
     return new Agent(() => server.url, this.secret, this.id);
   }
@@ -71,7 +74,7 @@ export class Agent {
     return await fetch(`${this.base()}/mcp`, { method: 'POST', headers: this.headers(headers), body });
   }
 
-  /** The result of a request that must succeed. */
+  /** Sends a request that must succeed, and returns its result. */
   async result<T = Row>(method: string, params: Row = {}): Promise<T> {
     const answer = await (await this.request(method, params)).json() as { result?: T };
     assert.ok(answer.result, `${method}: ${JSON.stringify(answer)}`);
@@ -89,14 +92,14 @@ export class Agent {
     };
   }
 
-  /** Of a call that must succeed. */
+  /** Calls a tool that must succeed, and returns its structured content. */
   async ok(name: string, args: Row = {}): Promise<Structured> {
     const outcome = await this.call(name, args);
     assert.ok(!outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)}: ${outcome.http} ${outcome.text}`);
     return outcome.structured;
   }
 
-  /** The text of a call that must fail. */
+  /** Calls a tool that must fail, and returns the error text. */
   async fails(name: string, args: Row = {}): Promise<string> {
     const outcome = await this.call(name, args);
     assert.ok(outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)} has succeeded: ${outcome.text}`);
@@ -107,7 +110,7 @@ export class Agent {
     return (await this.ok('query', { sql, params })).rows as unknown[][];
   }
 
-  /** One transaction. */
+  /** Runs the statements in one transaction, using the `write` tool. */
   async write(sql: string | string[], reason = 'a test'): Promise<Structured> {
     return await this.ok('write', { statements: [sql].flat().map((text) => ({ sql: text })), reason });
   }

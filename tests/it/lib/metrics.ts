@@ -1,4 +1,4 @@
-// GET /metrics read as strictly as Prometheus' text format 0.0.4 and its naming rules ask.
+// Parses the response of GET /metrics, and enforces the Prometheus text format 0.0.4 and its naming conventions.
 import assert from 'node:assert/strict';
 
 export interface Sample {
@@ -29,12 +29,12 @@ function parseLabels(text: string, line: string): Record<string, string> {
 function parseSample(line: string): Sample {
   const found = /^([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? (\S+)$/.exec(line);
   assert.ok(found, `neither comment nor sample: ${line}`);
-  const size = line.includes('_offset_') ? found[3]!.replace(/^-/, '') : found[3]!; // a clock may be behind
+  const size = line.includes('_offset_') ? found[3]!.replace(/^-/, '') : found[3]!; // Clock offsets may be negative.
   assert.match(size, /^(\d+(\.\d+)?(e[+-]?\d+)?)$/, `a finite number that is not negative: ${line}`);
   return { name: found[1]!, labels: parseLabels(found[2] ?? '', line), value: Number(found[3]) };
 }
 
-// Families in the order of the text: HELP, TYPE, then samples of that name and no other.
+// Returns the metric families in order. Each must consist of a HELP line, a TYPE line and its samples.
 function parseFamilies(text: string): Family[] {
   assert.ok(text.endsWith('\n') && !text.includes('\n\n') && !text.includes('\r'));
   const families: Family[] = [];
@@ -98,7 +98,7 @@ export class Metrics {
       }
     }
   }
-  // name without "kalamdb_", with its labels as they are written
+  // Returns the value of a sample. `name` omits the "kalamdb_" prefix and includes any labels, as in the response.
   get(name: string): number {
     const value = this.values.get(`kalamdb_${name}`);
     assert.notEqual(value, undefined, `no sample kalamdb_${name}`);

@@ -1,9 +1,9 @@
-// One user does the worst that he can for a few seconds; another one, whose statements are short, must not notice.
+// Measures whether one user's expensive requests delay the short statements of another user.
 //
-// The other's INSERTs and SELECTs by key go out at a steady pace, whether earlier ones are answered or not, and are
-// timed from the moment when they were due: a server that is silent for a second fails all of that second's statements,
-// not one. The same statements go at the same time to a second server, where nobody does anything else: what the
-// machine costs both pay, and the rest is the neighbour's.
+// The second user sends INSERTs and SELECTs by key at a fixed rate, without waiting for earlier responses. Latency is
+// measured from the time when a statement was due, so a stall of one second affects all statements of that second
+// instead of only one. The same statements are sent concurrently to an otherwise idle server. Machine load affects both
+// servers, so the difference between them is caused by the hostile user.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
@@ -12,12 +12,13 @@ import { sleep } from './random.js';
 import { Server, underTsan, type Config } from './server.js';
 
 const EVERY_MS = 10;
-// Or three times the figure of the quiet server, where that is more. Who is blocked waits for seconds.
+// The p99 latency limit, unless three times the idle server's latency is higher. A blocked statement would take
+// seconds.
 const GOOD_MS = 100;
 const MAX_MEMORY = 1 << 30;
 
 export interface Figures {
-  insert: number; // 99th percentile, ms
+  insert: number; // 99th percentile of the INSERT latency, in milliseconds
   select: number;
   longest: number;
 }
@@ -27,10 +28,10 @@ function p99(ms: number[]): number {
   return Number(sorted[Math.floor((sorted.length - 1) * 0.99)].toFixed(1));
 }
 
-// One who sends short statements.
+// A well-behaved user that sends short statements and measures their latency.
 class Good {
-  failed: string | undefined; // the first of them that did
-  // apart, so that SELECTs do not queue here behind INSERTs that wait
+  failed: string | undefined; // error of the first statement that failed
+  // Separate connection pools, so that SELECTs are not queued in the client behind slow INSERTs.
   private readonly agents = {
     INSERT: new http.Agent({ keepAlive: true, maxSockets: 64 }),
     SELECT: new http.Agent({ keepAlive: true, maxSockets: 64 })
@@ -50,7 +51,7 @@ class Good {
     Object.values(this.agents).forEach((agent) => agent.destroy());
   }
 
-  // How long after `due` the answer was there. The statement must succeed.
+  // Sends a statement and returns the milliseconds from `due` to its response. Records an error in `failed`.
   private async timed(sql: string, due: number): Promise<number> {
     const agent = this.agents[sql.slice(0, 6) as 'INSERT' | 'SELECT'];
     const body = JSON.stringify({ sql });
@@ -78,7 +79,7 @@ class Good {
     this.selects.push(this.timed(`SELECT text FROM n.short WHERE id = ${Math.floor(id / 2)}`, due));
   }
 
-  // Of what was sent since the last time, when all of it is answered.
+  // Waits for all statements sent since the previous call, and returns their latencies.
   async figures(): Promise<Figures> {
     const [a, b] = [await Promise.all(this.inserts), await Promise.all(this.selects)];
     this.inserts = [];
@@ -91,19 +92,19 @@ export class Neighbours {
   private next = 0;
   private constructor(
     readonly server: Server,
-    readonly bad: Client, // who does the worst
+    readonly bad: Client, // user that sends the expensive requests
     private readonly good: Good,
     private readonly quiet: Server,
-    private readonly alone: Good, // there
+    private readonly alone: Good, // probe of the idle server
   ) {}
 
-  /** `more`: configuration besides a statement timeout of 5 s. */
+  /** Starts both servers with a statement timeout of 5 s and the additional settings in `more`. */
   static async open(more: Config = {}): Promise<Neighbours> {
     const config = { 'execution.statement_timeout_ms': 5000, ...more };
     const [server, quiet] = [await Server.start({ config }), await Server.start({ config })];
     const [good, alone] = [await Good.on(server), await Good.on(quiet)];
     const all = new Neighbours(server, await server.createUser('bad'), good, quiet, alone);
-    await all.pace(() => true, 300); // warms up
+    await all.pace(() => true, 300); // Warm up both servers.
     return all;
   }
 
@@ -114,13 +115,14 @@ export class Neighbours {
     await this.quiet.stop();
   }
 
-  // Until `over`, but at least for `ms`: the figures beside the neighbour, and those of the quiet server.
+  // Sends probe statements for at least `ms` milliseconds and until `over` returns true. Returns the latencies of the
+  // loaded server and of the idle server.
   private async pace(over: () => boolean, ms: number): Promise<[Figures, Figures]> {
     const start = performance.now();
     for (let due = start; due < start + ms || !over(); due += EVERY_MS) {
       await sleep(Math.max(0, due - performance.now()));
       const id = this.next++;
-      // a busy test process is no fault of the server's
+      // Do not count delays of the test process against the server.
       const from = Math.max(due, performance.now() - EVERY_MS);
       const both = [this.good, this.alone];
       (id % 2 ? both : both.reverse()).forEach((who) => who.send(id, from));
@@ -128,8 +130,11 @@ export class Neighbours {
     return await Promise.all([this.good.figures(), this.alone.figures()]);
   }
 
-  /** Runs the worst that `bad` does, at least for `ms`: `worst` returns when it is over, and may ask `late()` whether
-   * to go on. `commit`: the share of its time for which INSERTs may wait, since the store takes one batch at a time. */
+  /**
+   * Runs `attack` and measures the other user's latency until it returns, but for at least `ms` milliseconds. `attack`
+   * can call `late()` to find out whether that time has elapsed. `commit` is the fraction of the attack's duration for
+   * which INSERTs may wait, because the store commits one batch at a time.
+   */
   async beside(what: string, worst: (late: () => boolean) => Promise<void>, ms = 2000, commit = 0): Promise<Figures> {
     this.good.failed = undefined;
     let over = false;
@@ -144,7 +149,7 @@ export class Neighbours {
       over = true;
       took = performance.now() - start;
     });
-    doing.catch(() => undefined); // awaited below
+    doing.catch(() => undefined); // The promise is awaited below.
     const [beside, alone] = await this.pace(() => over, ms);
     clearInterval(looking);
     await doing;

@@ -1,4 +1,4 @@
-// A client of OAuth and its person's browser, step by step.
+// Simulates an OAuth client and its user's browser, one step of the flow at a time.
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 
@@ -14,13 +14,13 @@ export async function register(server: string, client: Record<string, unknown> =
   return answer;
 }
 
-/** Sends the form of the page at that address. */
+/** Submits the consent form of the authorization page at `page`. */
 export function consent(page: URL, fields: Record<string, string>): Promise<Response> {
   const body = new URLSearchParams({ request: page.search.slice(1), ...fields });
   return fetch(new URL('consent', page), { method: 'POST', body, redirect: 'manual' });
 }
 
-/** Signs in there, with these boxes ticked. Returns where the browser is sent. */
+/** Signs in on the authorization page with the checkboxes in `boxes` selected. Returns the redirect URL. */
 export async function allow(page: URL, user: string, boxes = ['write']): Promise<URL> {
   const reply = await consent(page, { user, password: PASSWORD, ...Object.fromEntries(boxes.map((b) => [b, 'on'])) });
   assert.equal(reply.status, 303, await reply.text());

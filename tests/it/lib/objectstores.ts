@@ -1,8 +1,8 @@
-// Object stores on this machine, each with what CREATE STORAGE needs to know: s3rver for S3, Azurite for Azure Blob,
-// our own for Google.
+// Starts local object stores and returns the settings that CREATE STORAGE needs: s3rver for S3, Azurite for Azure Blob,
+// and gcs.ts for Google Cloud Storage.
 //
-// s3rver does not check signatures of version 4. A proxy before it does, with aws4, which knows nothing of how the
-// server signs.
+// s3rver does not verify version 4 signatures, so a proxy in front of it verifies them with aws4, an implementation
+// that is independent of the server's.
 import aws4 from 'aws4';
 import { spawn, type ChildProcess } from 'node:child_process';
 import { createHash, createHmac } from 'node:crypto';
@@ -19,11 +19,11 @@ export interface ObjectStore {
   type: 's3' | 'gcs' | 'azure';
   bucket: string;
   credentials: Record<string, string>;
-  secret: string; // of the credentials, as it must appear nowhere
-  wrong: Record<string, string>; // credentials that the store refuses
+  secret: string; // secret part of the credentials, which must never appear in any output
+  wrong: Record<string, string>; // credentials that the store rejects
   wrongSecret: string;
   config: Record<string, unknown>;
-  objects(below: string): Promise<string[]>; // their keys, sorted
+  objects(below: string): Promise<string[]>; // returns the sorted keys of the objects with the prefix `below`
   stop(): Promise<void>;
 }
 
@@ -31,13 +31,13 @@ const modules = resolve(dirname(fileURLToPath(import.meta.url)), '../../../node_
 const children = new Set<ChildProcess>();
 process.on('exit', () => children.forEach((child) => child.kill('SIGKILL')));
 
-// A Node program that listens on the port; resolves to what stops it.
+// Starts a Node program and waits until it listens on `port`. Returns a function that stops it.
 async function run(args: string[], port: number): Promise<() => Promise<void>> {
   const child = spawn(process.execPath, args, { stdio: 'ignore', cwd: makeTempDir() });
-  child.unref(); // a test that fails before it stops this must still end
+  child.unref(); // Lets the test process exit even if a failed test never stops the child.
   children.add(child);
   const gone = new Promise<void>((done) => child.once('exit', () => done()));
-  for (const end = Date.now() + 60_000; ; await sleep(50)) { // between two looks
+  for (const end = Date.now() + 60_000; ; await sleep(50)) { // polling interval
     const open = await new Promise<boolean>((done) => {
       const socket = connect(port, '127.0.0.1', () => done(true)).on('error', () => done(false));
       socket.on('connect', () => socket.destroy());
@@ -75,7 +75,7 @@ function isSigned(request: IncomingMessage, body: Buffer): boolean {
 const tagged =
   (xml: string, tag: string) => [...xml.matchAll(new RegExp(`<${tag}>([^<]*)</${tag}>`, 'g'))].map((m) => m[1]!).sort();
 
-// At most a page of them.
+// Returns the sorted keys with the prefix `below`. Reads only the first page of the listing.
 async function listS3(endpoint: string, bucket: string, at: string, keys: typeof s3, below: string): Promise<string[]> {
   const url = new URL(endpoint);
   const path = `${url.pathname.replace(/\/$/, '')}/${bucket}?list-type=2&prefix=${encodeURIComponent(below)}`;
@@ -87,7 +87,8 @@ async function listS3(endpoint: string, bucket: string, at: string, keys: typeof
   return tagged(await answer.text(), 'Key');
 }
 
-// The S3 endpoint that tests/unit/blob/test_store.c would use; undefined when none is named.
+// Returns the external S3 store that the KALAMDB_TEST_STORAGE_* variables specify, as in tests/unit/blob/test_store.c,
+// or undefined if there is none.
 export function namedS3(): ObjectStore | undefined {
   const {
     KALAMDB_TEST_STORAGE_TYPE: type,
@@ -147,7 +148,7 @@ export async function startS3(): Promise<ObjectStore> {
   const port = await freePort();
   const bucket = 'archive-bucket';
   const program = join(modules, 's3rver/bin/s3rver.js');
-  // its page tokens are made with a cipher that OpenSSL 3 has retired
+  // s3rver encrypts its page tokens with a cipher that OpenSSL 3 has only in its legacy provider.
   const stop = await run(
     [
       '--openssl-legacy-provider', program, '-d', makeTempDir(), '-a', '127.0.0.1', '-p', `${port}`,
@@ -175,7 +176,7 @@ export async function startS3(): Promise<ObjectStore> {
 
 // ---- Azure ----
 
-// Azurite's only account: its key is in its documentation.
+// Azurite's default account. The key is published in Azurite's documentation.
 const account = 'devstoreaccount1';
 const accountKey = 'Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==';
 const hmac = (text: string) => createHmac('sha256', Buffer.from(accountKey, 'base64')).update(text).digest('base64');
@@ -193,7 +194,7 @@ async function makeContainer(endpoint: string, container: string): Promise<void>
   }
 }
 
-// A shared access signature for everything in the account, for a day.
+// Returns a shared access signature that grants full access to the account for one day.
 export function azureSas(): string {
   const until = new Date(Date.now() + 86_400_000).toISOString().replace(/\.\d+/, '');
   const version = '2021-08-06';

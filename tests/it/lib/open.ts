@@ -1,4 +1,4 @@
-// One client's view of a transaction that outlives its requests.
+// A client for an HTTP transaction that spans several requests.
 import assert from 'node:assert/strict';
 import { assertAnswerDescribed } from './described.js';
 import type { Client, Reply, Result } from './http.js';

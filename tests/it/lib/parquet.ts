@@ -1,4 +1,4 @@
-// Parquet files through DuckDB's own reader: the rows that a query finds in one, as CSV with a header.
+// Reads Parquet files with DuckDB's own reader, independently of the server.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -10,6 +10,7 @@ interface Duck {
   query(connection: unknown, sql: string): Promise<unknown>;
 }
 
+/** Runs `select` on the Parquet data, which is available as the view `file`. Returns CSV lines, header first. */
 export async function parquet(content: Buffer, select = 'SELECT * FROM file'): Promise<string[]> {
   const duck = createRequire(import.meta.url)('../../../build/deps/duckdb/duckdb.node') as Duck;
   const dir = makeTempDir();

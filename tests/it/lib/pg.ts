@@ -1,5 +1,5 @@
-// PostgreSQL as the reference: a private instance of Debian's package in a directory of its own, reached over a Unix
-// socket with the simple query protocol, which is all that comparing answers needs.
+// Runs PostgreSQL as a reference for comparisons: a private instance of Debian's package in a temporary directory. The
+// client connects over a Unix socket and uses only the simple query protocol.
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
@@ -13,11 +13,11 @@ export interface PgError {
 export interface PgReply {
   columns: { name: string; oid: number }[];
   rows: (string | null)[][];
-  tag: string; // "UPDATE 3"
+  tag: string; // command tag, such as "UPDATE 3"
   error?: PgError;
 }
 
-// One connection. Queries wait for each other.
+// A connection to PostgreSQL. Concurrent queries are run one after another.
 export class PgClient {
   private pending: Buffer = Buffer.alloc(0);
   private reply: PgReply = { columns: [], rows: [], tag: '' };
@@ -41,7 +41,7 @@ export class PgClient {
     return client;
   }
 
-  // The result of the last statement in it; its columns only when it has rows to give.
+  // Runs `sql` and returns the result of its last statement. `columns` is set only by statements that return rows.
   async query(sql: string): Promise<PgReply> {
     const turn = this.last.then(() =>
       this.send(() => {
@@ -139,13 +139,13 @@ process.on('exit', () => instances.forEach((p) => p.discard()));
 export class Postgres {
   private clients: PgClient[] = [];
   private constructor(
-    readonly dir: string, // with its socket
+    readonly dir: string, // temporary directory that contains the data and the socket
     private readonly child: ChildProcess,
     readonly version: string,
     private readonly port: string,
   ) {}
 
-  // Why there is no PostgreSQL here; undefined when there is one. `make test` installs it.
+  // Returns the reason why PostgreSQL cannot run here, or undefined if it can. `make test` installs it.
   static missing(): string | undefined {
     if (binaries() === undefined) {
       return 'PostgreSQL 15 is not installed in /usr/lib/postgresql/15 (apt-get install postgresql-15)';
@@ -155,11 +155,13 @@ export class Postgres {
       undefined;
   }
 
-  // Text compares by bytes, lower() knows Unicode, as here. Nothing has to outlive the test.
+  // Starts an instance with the additional settings in `more`. As in KalamDB, strings compare bytewise and lower()
+  // supports Unicode. Durability is disabled.
   static async start(more: string[] = []): Promise<Postgres> {
     const bin = binaries()!;
     const who = process.getuid!() === 0 ? owner() : undefined;
-    const dir = mkdtempSync('/tmp/kalamdb-pg-'); // short: a socket's path has little room
+    // The path must be short, because the length of a socket path is limited.
+    const dir = mkdtempSync('/tmp/kalamdb-pg-');
     if (who !== undefined) {
       chownSync(dir, who.uid, who.gid);
     }
@@ -195,7 +197,7 @@ export class Postgres {
       if (existsSync(this.socket) && /ready to accept connections/.test(log)) {
         return;
       }
-      await sleep(50); // between two looks
+      await sleep(50); // polling interval
     }
     throw new Error(`PostgreSQL is not ready after 30 s: ${log}`);
   }

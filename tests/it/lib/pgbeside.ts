@@ -1,16 +1,17 @@
-// One statement over PostgreSQL's protocol, here and on PostgreSQL 15, with all that a driver learns of it.
+// Runs a statement over the PostgreSQL protocol on both KalamDB and PostgreSQL 15, and collects everything that a
+// driver would receive.
 import { join } from 'node:path';
 import { Postgres } from './pg.js';
 import { Server } from './server.js';
 import { Wire, bind, describe, execute, fieldsOf, parse, query, rowOf, sync, type Message } from './wire.js';
 
-export type Value = string | Buffer | null; // a Buffer goes in binary
+export type Value = string | Buffer | null; // A Buffer is sent in binary format.
 export interface Ask {
   sql: string;
   values?: Value[];
-  oids?: number[]; // of the parameters; without them the statement decides
-  binary?: boolean; // results
-  simple?: boolean; // one Query
+  oids?: number[]; // parameter type OIDs; if omitted, the server infers the types
+  binary?: boolean; // true to request the results in binary format
+  simple?: boolean; // true to send a simple Query instead of using the extended protocol
 }
 export interface Column {
   name: string;
@@ -23,8 +24,8 @@ export interface Answer {
   columns?: Column[];
   rows: (Buffer | null)[][];
   tags: string[];
-  error?: Record<string, string>; // by the letters of its fields
-  state: string; // of the transaction
+  error?: Record<string, string>; // fields of the ErrorResponse, keyed by their type letters
+  state: string; // transaction status from ReadyForQuery
 }
 
 function columnsOf({ body }: Message): Column[] {
@@ -38,7 +39,8 @@ function columnsOf({ body }: Message): Column[] {
   return columns;
 }
 
-// The columns are those that the statement was described with, before it had values.
+// Runs a statement and collects its responses. With the extended protocol, the columns come from describing the
+// statement before its parameters are bound.
 export async function ask(wire: Wire, a: Ask): Promise<Answer> {
   wire.send(...(a.simple ? [query(a.sql)] :
     [parse(a.sql, '', a.oids), describe('S'), bind(a.values, '', '', [a.binary ? 1 : 0]), execute(), sync]));
@@ -58,7 +60,7 @@ export async function ask(wire: Wire, a: Ask): Promise<Answer> {
   };
 }
 
-// A connection to each.
+// A pair of connections: `here` to KalamDB and `there` to PostgreSQL.
 export class Pair {
   constructor(readonly here: Wire, readonly there: Wire) {}
   ask(a: Ask): Promise<[here: Answer, there: Answer]> {
@@ -69,6 +71,7 @@ export class Pair {
   }
 }
 
+/** A KalamDB server and a PostgreSQL instance that are started and stopped together. */
 export class Beside {
   private readonly wires: Wire[] = [];
   private constructor(readonly server: Server, private readonly postgres: Postgres) {}
@@ -77,7 +80,7 @@ export class Beside {
     await server.createUser('ada', 'dba');
     return new Beside(server, postgres);
   }
-  // In a new schema of this name.
+  // Connects to both servers, creates `schema` on each, and makes it the search path.
   async connect(schema: string): Promise<Pair> {
     const pair = new Pair(await Wire.connect(this.server, { user: 'ada' }),
       await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), { user: 'postgres' }));

@@ -1,9 +1,9 @@
-// Whether this server and PostgreSQL say the same. Values become one notation (numbers, digits, text); what
-// docs/differences.md lists is let through, each by a function that names its paragraph.
+// Compares a KalamDB result with PostgreSQL's. Values are first converted to a common representation. The differences
+// that docs/differences.md lists are tolerated, each by a check that cites the relevant section.
 import { ranInto, type DataType, type Reply } from './http.js';
 import type { PgReply } from './pg.js';
 
-// What a value is compared as.
+// The type class that determines how a value is compared.
 type Class = 'bool' | 'int2' | 'int4' | 'int8' | 'float4' | 'float8' | 'num' | 'text' | 'date' | 'ts' | 'tstz' | 'time'
   | 'uuid' | 'inet' | 'bytea' | 'json' | 'interval';
 const oids: Record<number, Class> = {
@@ -52,12 +52,12 @@ function classOf(type: DataType): Class | undefined {
 }
 
 const numbers: (Class | undefined)[] = ['int2', 'int4', 'int8', 'num', 'float8'];
-// docs/differences.md, Statements that run in DuckDB: "A number may have another type". Its value is compared all the
-// same.
+// Returns true if a number may have a different type than in PostgreSQL. Its value is still compared. See
+// docs/differences.md, "Statements that run in DuckDB".
 function otherNumber(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
   return kalam !== pg && numbers.includes(kalam) && pg === 'num' && /\b(variance|EXTRACT)\(/.test(sql);
 }
-// An interval has no type of its own in results: it comes out as its text.
+// Returns true if the column types match. KalamDB has no interval type in results, and returns intervals as text.
 function sameType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
   return kalam === pg || (kalam === 'text' && pg === 'interval') || otherNumber(kalam, pg, sql);
 }
@@ -72,7 +72,7 @@ function days(date: string): number {
   at.setUTCFullYear(bc ? 1 - Number(y) : Number(y), Number(m) - 1, Number(d));
   return at.getTime() / 86_400_000;
 }
-// A value of PostgreSQL's text output as this server's JSON has it.
+// Converts a value from PostgreSQL's text format to the representation in KalamDB's JSON responses.
 function fromPg(text: string | null, kind: Class): unknown {
   if (text === null) {
     return null;
@@ -100,7 +100,7 @@ function fromPg(text: string | null, kind: Class): unknown {
   }
 }
 
-// What this server has answered over PostgreSQL's protocol, as its JSON would have it.
+// Converts a result that KalamDB returned over the PostgreSQL protocol to the equivalent HTTP response.
 export function asReply({ columns, rows, error }: PgReply): Reply {
   if (error !== undefined) {
     const message = `${pgErrorClass(error.code) === 'other' ? ranInto : ''}${error.message}`;
@@ -118,8 +118,8 @@ export function asReply({ columns, rows, error }: PgReply): Reply {
 }
 
 const trimmed = (n: string) => (n.includes('.') ? n.replace(/0+$/, '').replace(/\.$/, '') : n).replace(/^-0$/, '0');
-// docs/differences.md, Decimals: "A decimal has the scale of its type", "Quotients and averages have 16 digits after
-// the point".
+// Compares decimals, ignoring trailing zeros and the last digits of long fractions. In KalamDB, a decimal has the scale
+// of its type, and quotients and averages have 16 fractional digits. See docs/differences.md, "Decimals".
 function sameDecimal(a: string, b: string): boolean {
   if (trimmed(a) === trimmed(b)) {
     return true;
@@ -127,7 +127,8 @@ function sameDecimal(a: string, b: string): boolean {
   const [x, y] = [Number(a), Number(b)];
   return Math.abs(x - y) <= Math.max(2e-16, 1e-14 * Math.max(Math.abs(x), Math.abs(y))) && /\.\d{6,}/.test(a + ' ' + b);
 }
-// docs/differences.md, Decimals: "38 digits are the most": what does not fit loses digits after the point.
+// Returns true if the values differ only by rounding to the scale of a 38-digit decimal, which drops the fractional
+// digits that do not fit. See docs/differences.md, "Decimals".
 function rounded(a: string, b: string, type: DataType): boolean {
   return typeof type !== 'string' && 'Decimal' in type && type.Decimal.precision === 38 &&
     Math.abs(Number(a) - Number(b)) <= 0.5001 * 10 ** -type.Decimal.scale;
@@ -138,7 +139,8 @@ function sameFloat(a: unknown, b: unknown, epsilon: number): boolean {
   }
   return a === b;
 }
-// The text is not compared: a JSON value is. Quotients in it have as many digits as elsewhere.
+// Normalizes JSON so that values are compared instead of their formatting. Numbers are rounded, because quotients have
+// fewer digits than in PostgreSQL.
 function canonical(json: string): string {
   const sorted = (v: unknown): unknown => typeof v === 'number' ?
     Number(v.toFixed(15)) :
@@ -154,21 +156,25 @@ function canonical(json: string): string {
   }
 }
 const quotient = / \/ NULLIF\(|\bavg\(/;
-// docs/differences.md, Decimals: "Quotients and averages have 16 digits after the point": what is multiplied by a large
-// number, or divides, shows it, and a whole number made of that may be the next one.
+// Tolerates errors that derive from the 16 fractional digits of quotients and averages. The error grows if the quotient
+// is multiplied by a large number or used as a divisor, and an integer result may be off by one. See
+// docs/differences.md, "Decimals".
 function sameMultiple(a: string, b: string, sql: string): boolean {
   const far = Math.abs(Number(a) - Number(b));
-  const near = / % NULLIF\(/.test(sql) ? 1e-6 : 1e-9; // a remainder is small beside what it is left of
-  const byQuotient = /(\bmod\([^,]+, | % )NULLIF\(\(.* \/ NULLIF\(/.test(sql); // what is left then may be anything
+  // A remainder is small relative to its dividend, so its relative error is larger.
+  const near = / % NULLIF\(/.test(sql) ? 1e-6 : 1e-9;
+  // If the divisor is itself a quotient, the remainder can have any value.
+  const byQuotient = /(\bmod\([^,]+, | % )NULLIF\(\(.* \/ NULLIF\(/.test(sql);
   return quotient.test(sql) &&
     (byQuotient || far <= near * Math.max(Math.abs(Number(a)), Math.abs(Number(b))) ||
       (/\bdiv\(/.test(sql) && far === 1));
 }
-// docs/differences.md, Statements that run in DuckDB: "Equal values have no variance".
+// Tolerates NULL on only one side for corr() and regr_slope(), because the variance of equal values may or may not
+// round to zero. See docs/differences.md, "Statements that run in DuckDB".
 function noVariance(a: unknown, b: unknown, kind: Class, sql: string): boolean {
   return kind === 'float8' && (a === null) !== (b === null) && /\b(corr|regr_slope)\(/.test(sql);
 }
-// docs/differences.md, Functions, "JSON is text": an index into a scalar.
+// Tolerates NULL for an array index that is applied to a JSON scalar. See docs/differences.md, "Functions".
 function indexOfScalar(a: unknown, b: unknown, sql: string): boolean {
   return a === null && b !== null && sql.includes("-> 'b' ->> 0)");
 }
@@ -200,9 +206,9 @@ function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digi
       return a === b;
   }
 }
-// docs/differences.md, Decimals: "Quotients and averages have 16 digits after the point": a smaller one is 0 here, and
-// the rows that tie with it are sorted by what follows. The rows at one place are alike up to such a 0, and not behind
-// it.
+// Returns true if two rows at the same position may differ only because of a tie in the sort order. Quotients have 16
+// fractional digits, so KalamDB rounds a smaller one to 0 and orders the tied rows by the following columns. The rows
+// then match up to such a zero and differ after it. See docs/differences.md, "Decimals".
 function tiedHere(
   a: unknown[], b: unknown[], kinds: Class[], alike: (column: number) => boolean, sql: string): boolean {
   const first = kinds.findIndex((_, i) => !alike(i));
@@ -210,10 +216,12 @@ function tiedHere(
     kinds.slice(0, first).some(
       (kind, i) => kind === 'num' && a[i] !== null && Math.abs(Number(a[i])) < 1e-15 && Math.abs(Number(b[i])) < 1e-15);
 }
-// Rows in an order that both sides have alike, for results whose order is not given: by what is exact, then by the
-// other numbers with few digits, then by all their digits, since rows that are alike so far may still differ.
+// Sorts the rows of an unordered result so that both servers' rows end up in the same order. The keys are the exact
+// columns, then the floating-point columns rounded to a few digits, and finally all columns at full precision to break
+// the remaining ties.
 function arranged(rows: unknown[][], kinds: Class[]): unknown[][] {
-  type Key = [rank: number, value: number | bigint | string]; // NULL, NaN, then the rest
+  // The rank sorts NULL first, then NaN, then all other values.
+  type Key = [rank: number, value: number | bigint | string];
   const key = (v: unknown, kind: Class, digits?: number): Key => {
     if (v === null) {
       return [0, ''];
@@ -277,45 +285,49 @@ export function kalamErrorClass(message: string): ErrorClass {
   return message.startsWith(ranInto) ? 'other' : 'refused';
 }
 
-// tied: the order of the rows may be at fault alone, see tiedHere().
+// The outcome of a comparison. 'lazy' is a documented difference that is tolerated. `tied` means that only the order of
+// the rows may differ; see tiedByRounding().
 export type Verdict = { kind: 'same' | 'error' | 'refused' | 'lazy' } | { kind: 'unsupported'; reason: string }
   | { kind: 'different'; what: string; tied?: boolean };
 const unsupported = new RegExp('not available|not supported|no native form|needs the analytical|unsupported|takes no|' +
   'does not exist or is not allowed|(function|operator) .* does not exist', 'i');
 
-// docs/differences.md, Ranges: the year 9999 is the last one, and no decimal is NaN or infinite.
+// Returns true for an error from one of KalamDB's range limits: years end at 9999, and decimals cannot be NaN or
+// infinite. See docs/differences.md.
 function ours(message: string): boolean {
   return /(date|timestamp) out of range|(NaN|Infinity) to decimal|value -?(nan|inf) to DECIMAL/i.test(message);
 }
 
-// docs/differences.md, Statements that run in DuckDB: "A condition with a subquery is looked at after the joins".
+// Returns true for a timeout that can occur because DuckDB evaluates a condition with a subquery after the joins. See
+// docs/differences.md, "Statements that run in DuckDB".
 function slow(message: string, sql: string): boolean {
   return /due to statement timeout/.test(message) && /\bJOIN\b/.test(sql) && /\bWHERE\b.*\(SELECT\b/.test(sql);
 }
 
-// docs/differences.md, Statements that run in DuckDB: "Statistics are rounded in another order"; a join on one then
-// finds other rows, and where all rows of two tables meet, the covariance of their columns is 0, of which the rounding
-// of large values is left.
+// Returns true if the result depends on the rounding of statistical aggregates, which DuckDB computes in a different
+// order. A join on such a value can match other rows, and a covariance over a cross join is 0 plus a rounding error.
+// See docs/differences.md, "Statements that run in DuckDB".
 function roundedStatistics(sql: string): boolean {
   return /\bcovar_\w+\((q\d+)\.\w+, (?!\1\.)q\d+\..*\bCROSS JOIN\b/s.test(sql) ||
     /\b(covar_\w+|corr|regr_\w+|stddev\w*|var_\w+|variance)\(.*\bJOIN\b.*=/s.test(sql);
 }
 
-// docs/differences.md, Statements that run in DuckDB: "A text literal among decimals takes their scale", "…round their
-// default".
+// Returns true if DuckDB may round a value to a smaller scale: a string literal among decimals in VALUES, or the
+// default of lag() or lead(). See docs/differences.md, "Statements that run in DuckDB".
 function narrowed(sql: string): boolean {
   return /\(VALUES .*'-?\d+\.\d+'/s.test(sql) || /\b(lag|lead)\(.*\bORDER BY NULL\b/s.test(sql);
 }
 
 export interface How {
-  strict: boolean; // errors have to agree too
-  sorted: boolean; // the order of rows is given
+  strict: boolean; // true if errors must match as well
+  sorted: boolean; // true if the statement defines the order of its rows
   sql: string;
-  planning?: boolean; // PostgreSQL's error is one of planning: EXPLAIN has it too
-  known?: boolean; // PostgreSQL's answer is NULL by its plan alone
+  planning?: boolean; // true if PostgreSQL's error occurs during planning, so that EXPLAIN fails too
+  known?: boolean; // true if PostgreSQL reduces the result to NULL during planning
 }
 
-// docs/differences.md, Statements that run in DuckDB: "A zero that is sorted has no sign".
+// Returns true if the result may depend on the sign of a zero, which sorting in DuckDB discards. See
+// docs/differences.md, "Statements that run in DuckDB".
 function signOfZero(sql: string): boolean {
   return /\batan2\(/.test(sql) && /\bORDER BY\b/.test(sql);
 }
@@ -326,7 +338,8 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
   const theirs = pg.error;
   if (mine !== undefined && theirs !== undefined) {
     const [a, b] = [kalamErrorClass(mine), pgErrorClass(theirs.code)];
-    // Which of two errors comes first is not promised; a single expression has one.
+    // If a statement can raise several errors, it is unspecified which is reported. Only a strict comparison, of a
+    // single expression, requires the same error class.
     return !strict || a === b || b === 'other' || a === 'refused' || b === 'refused' ?
       { kind: 'error' } :
       { kind: 'different', what: `kalamdb: ${mine}; postgresql: ${theirs.code} ${theirs.message}` };
@@ -341,9 +354,9 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
     if (runtime === 'refused') {
       return { kind: 'refused' };
     }
-    // docs/differences.md, Statements that run in DuckDB: "Which rows meet an error is not promised": PostgreSQL
-    // computes constants when it plans, so that an error there needs neither a row nor the arm that the constant stands
-    // in to be taken.
+    // It is unspecified which rows raise an error. PostgreSQL evaluates constants during planning, so it can fail even
+    // if there are no rows or the constant's branch is never taken. See docs/differences.md, "Statements that run in
+    // DuckDB".
     const computed = strict && !how.planning && (kalam.results[0]?.rows?.length ?? 1) > 0;
     return !computed && runtime !== 'constraint' ? { kind: 'lazy' } : {
       kind: 'different',
@@ -351,7 +364,8 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
         `${theirs.message}`
     };
   }
-  // docs/differences.md, Decimals: "the difference of two times", where types are not known.
+  // Tolerate range limits, slow joins, and the subtraction of two TIME values whose types are not known in advance. See
+  // docs/differences.md.
   if (ours(mine!) || slow(mine!, how.sql) || mine!.includes("'-(TIME, TIME)'")) {
     return { kind: 'lazy' };
   }
@@ -362,13 +376,13 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
       reason: mine!.replace(/"[^"]*"/g, '"…"').replace(/^.*: (the )/, '$1').replace(/ with \d arguments/, '')
     };
   }
-  // docs/differences.md, Statements that run in DuckDB: "Which rows meet an error is not promised".
+  // It is unspecified which rows raise an error. See docs/differences.md, "Statements that run in DuckDB".
   if ((!strict || how.known) &&
     (['out of range', 'division by zero'].includes(error) ||
       /cannot take (square root|logarithm) of|operand, lower bound, and upper bound cannot be NaN/.test(mine!))) {
     return { kind: 'lazy' };
   }
-  // docs/differences.md, Decimals: "38 digits are the most": what does not fit is an error.
+  // A decimal with more than 38 digits is an error in KalamDB. See docs/differences.md, "Decimals".
   if (error === 'out of range' &&
     pg.rows.some(
       (row) => row.some((v) => /^-?\d+(\.\d+)?$/.test(String(v)) && String(v).replace(/\D/g, '').length > 38))) {

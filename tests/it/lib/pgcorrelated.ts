@@ -1,12 +1,12 @@
-// Random statements whose subqueries look at the rows outside: in every form and place, by ranges and <> as well as =,
-// over one level or two. Their tables are small, their values few and often NULL, so that each condition is true, false
-// and unknown for some rows.
+// Generates random statements with correlated subqueries of every form and in every clause, one or two levels deep, and
+// correlated by ranges and <> as well as by =. The tables are small, with few distinct values and many NULLs, so that
+// each condition is true, false and unknown for some rows.
 import type { Random } from './random.js';
 import type { Statement, Table } from './pgrandom.js';
 
 type Kind = 'int' | 'text' | 'date';
 interface Column {
-  name: string; // as an expression: "q1.a"
+  name: string; // qualified column reference, such as "q1.a"
   kind: Kind;
 }
 const kinds: Record<string, Kind> = { id: 'int', a: 'int', b: 'int', c: 'int', s: 'text', t: 'text', d: 'date' };
@@ -19,7 +19,7 @@ const values: Record<Kind, string[]> = {
   date: ["'2024-02-29'", "'2026-01-01'", "'2026-01-02'"]
 };
 const literal = (kind: Kind, text: string) => `${text}::${types[kind]}`;
-// In an order that no two rows share.
+// Returns the ID columns in scope as an ORDER BY list that has no ties.
 const ids = (scope: Column[]) => scope.filter((c) => c.name.endsWith('.id')).map((c) => c.name).join(', ');
 const comparisons = ['=', '=', '<>', '<', '<=', '>', '>='];
 
@@ -54,7 +54,7 @@ export class CorrelatedGenerator {
     return this.r.chance(0.15) ? literal(kind, this.r.pick(values[kind])) : this.column(scope, kind);
   }
 
-  // A comparison between the two scopes, which may be one.
+  // Returns a comparison between a column of `left` and a value of `right`. The two scopes may be the same.
   private pair(left: Column[], right: Column[]): string {
     const r = this.r;
     const kind = r.pick<Kind>(['int', 'int', 'int', 'text', 'date']);
@@ -85,7 +85,7 @@ export class CorrelatedGenerator {
       choice < 0.87 ? `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END` :
         this.pair(scope, scope);
   }
-  // A condition with a subquery.
+  // Returns a condition that contains a subquery.
   private tested(scope: Column[], depth: number): string {
     const r = this.r;
     const kind = r.pick<Kind>(['int', 'int', 'text', 'date']);
@@ -107,7 +107,8 @@ export class CorrelatedGenerator {
     ])();
   }
 
-  // What a subquery reads: a table, two that are joined, or a query that looks outside itself.
+  // Returns the FROM item of a subquery: a table, a join of two tables, or a derived table that refers to outer
+  // columns.
   private source(outer: Column[], depth: number): { text: string; own: Column[] } {
     const r = this.r;
     const alias = this.alias();
@@ -141,7 +142,7 @@ export class CorrelatedGenerator {
     const where = [...links, ...more];
     return { text: `${text}${where.length > 0 ? ` WHERE ${where.join(' AND ')}` : ''}`, own };
   }
-  // Without kinds: for EXISTS.
+  // Returns a subquery whose columns have the types in `wanted`. Pass an empty list for EXISTS.
   private subquery(outer: Column[], depth: number, wanted: Kind[]): string {
     const r = this.r;
     const { text, own } = this.from(outer, depth);
@@ -224,7 +225,7 @@ export class CorrelatedGenerator {
     const list = [scope[0].name, ...Array.from({ length: r.range(0, 2) }, () => this.output(scope, depth))];
     return { sql: `SELECT ${list.map((o, i) => `${o} AS o${i}`).join(', ')} FROM ${text}${where}`, sorted: false };
   }
-  // Deletes a few rows at a time, and puts others in their place.
+  // Returns an INSERT, UPDATE or DELETE. Each DELETE removes only a few rows, which the INSERTs replenish.
   write(): Statement {
     const r = this.r;
     this.aliases = 0;

@@ -1,7 +1,7 @@
-// Random tables with random policies, and statements over them, for this server and for PostgreSQL.
+// Generates random tables, policies and statements for comparing row-level security with PostgreSQL.
 //
-// Nothing here depends on the order in which rows are met: a subquery that gives one value asks for a key, and a
-// statement that could fail in two ways has one row, or its rows in a given order.
+// No result depends on the order in which rows are scanned. Scalar subqueries select by key, and a statement that could
+// fail with two different errors has only one row or a defined row order.
 import type { Random } from './random.js';
 
 export const users = ['ann', 'bob', 'cy'];
@@ -10,17 +10,19 @@ const columns = 'id, room, who, n, stamp';
 export interface Table {
   name: string;
   key: string[];
-  unique: boolean; // (id, n)
+  unique: boolean; // true if the table has a UNIQUE (id, n) constraint
 }
 export interface Statement {
   sql: string;
-  writes?: string; // the table
-  ordered?: boolean; // its rows
-  mayChangeNothing?: boolean; // an UPDATE that leaves a row as it is does not count it here
-  withoutWhere?: string; // of ON CONFLICT DO UPDATE: the old row's policies are asked before WHERE here
+  writes?: string; // name of the table that the statement modifies
+  ordered?: boolean; // true if the order of the result rows is defined
+  mayChangeNothing?: boolean; // true if the UPDATE may leave rows unchanged, which KalamDB omits from the row count
+  // The upsert without its WHERE clause. KalamDB checks the old row's policies before it evaluates that clause.
+  withoutWhere?: string;
 }
 
-// A policy reads tables without their own policies. PostgreSQL does that through the views of a superuser.
+// An @ marks a table that a policy reads. KalamDB reads such a table without applying its policies. PostgreSQL gets the
+// same behavior through a view that a superuser owns.
 export const policyForKalam = (sql: string) => sql.replaceAll('@', '');
 export const policyForPg = (sql: string) => sql.replaceAll('@', 'all_');
 
@@ -72,7 +74,7 @@ export class PolicyGenerator {
     return `INSERT INTO ${t.name} VALUES ${this.some(2, this.ids, () => this.row(t))} ON CONFLICT DO NOTHING`;
   }
 
-  // ---- conditions; `scope` has the names of the rows that they can see, the innermost last ----
+  // ---- conditions; `scope` lists the visible table aliases, innermost last ----
 
   private me(): string {
     return this.random.pick(['CURRENT_USER', 'auth.uid()', '(SELECT auth.uid())']);
@@ -106,7 +108,8 @@ export class PolicyGenerator {
       () => `${this.number(inner)} = ${this.number(outer)}`,
       () => `${this.number(inner)} ${this.comparison()} ${this.number(outer)}`);
   }
-  // FROM and WHERE of a subquery, and the name of a row in it.
+  // Returns the FROM and WHERE clauses of a subquery, and the alias of one of its tables. `linked` is the probability
+  // that the subquery is correlated.
   private source(scope: string[], depth: number, linked: number, joins = true): [string, string] {
     const names = this.some(1, joins && this.random.chance(0.3) ? 3 : 1, () => `s${this.aliases++}`);
     const where: string[] = [];
@@ -181,7 +184,8 @@ export class PolicyGenerator {
   private byKey(t: Table): string {
     return t.key.map((k) => `${t.name}.${k} = ${this.value(k)}`).join(' AND ');
   }
-  // Reads a column of the table. (SELECT ..) alone would make it a statement for DuckDB.
+  // Returns a condition that reads a column of the table. Simple conditions avoid (SELECT auth.uid()), because that
+  // subquery alone would send the statement to DuckDB.
   private where(t: Table): string {
     const plain = () => this.plain(t.name).replaceAll('(SELECT auth.uid())', 'auth.uid()');
     return this.one(plain, plain, () => this.byKey(t), () => `${t.name}.room = ${this.value('room')}`,
@@ -239,7 +243,7 @@ export class PolicyGenerator {
         };
       });
   }
-  // WHERE of an UPDATE or DELETE, with its FROM or USING.
+  // Returns the WHERE clause of an UPDATE or DELETE, sometimes preceded by a FROM or USING clause, as `word` specifies.
   private target(t: Table, word: string): string {
     return this.one(
       () => ` WHERE ${this.where(t)}`,

@@ -1,20 +1,20 @@
-// Random schemas, rows and statements in the SQL that this server and PostgreSQL share. Expressions grow from the forms
-// below: {kind} is a random expression of that kind, {a} and {b} are of one random comparable kind, {cmp} is a
-// comparison.
+// Generates random schemas, rows and statements in the SQL subset that KalamDB and PostgreSQL share. Expressions are
+// expanded from the forms below: {kind} is a random expression of that type, {a} and {b} each stand for one random
+// comparable type, and {cmp} is a comparison operator.
 //
-// A bare integer literal is a BIGINT here and an INT in PostgreSQL (docs/sql.md, Types): `~7` is such a literal, spelt
-// out by forKalam() and forPg().
+// A bare integer literal is a BIGINT in KalamDB and an INT in PostgreSQL (docs/sql.md, Types). Such a literal is
+// written as `~7`, which forKalam() and forPg() translate.
 import type { Random } from './random.js';
 
 export type Kind = 'int2' | 'int4' | 'int8' | 'float4' | 'float8' | 'num' | 'text' | 'bool' | 'date' | 'ts' | 'time' |
   'uuid' | 'inet' | 'bytea' | 'json' | 'interval';
 export interface Column {
-  name: string; // as an expression: "a.c1"
+  name: string; // column reference, such as "a.c1"
   kind: Kind;
 }
 export interface Table {
   name: string;
-  key: boolean; // "id" is the primary key
+  key: boolean; // true if "id" is the primary key
   columns: Column[];
 }
 
@@ -47,7 +47,8 @@ const typeNames: Record<Kind, string> = {
   interval: 'INTERVAL',
 };
 
-// Literals. The tame ones keep arithmetic within its types, so that an error, whose time no one promises, stays rare.
+// Ordinary literals. They keep arithmetic within range so that errors are rare, because it is unspecified when an error
+// is raised.
 const tame: Record<Kind, string[]> = {
   int2: ['0::SMALLINT', '1::SMALLINT', '-3::SMALLINT', '7::SMALLINT'],
   int4: ['0::INT', '1::INT', '-1::INT', '2::INT', '12::INT', '100::INT'],
@@ -103,7 +104,7 @@ const wild: Partial<Record<Kind, string[]>> = {
   ts: ["TIMESTAMP '0001-01-01 00:00:00'", "TIMESTAMP '9999-12-31 23:59:59.999999'"],
 };
 
-// Of open type.
+// Untyped literals, whose type is inferred from the context.
 const literals: Partial<Record<Kind, string[]>> = {
   int4: ["'7'"],
   int8: ["'-12'"],
@@ -458,7 +459,7 @@ const forms: Record<string, string[]> = {
   ],
 };
 
-// Arguments of aggregates, by the kind of the result.
+// Aggregate calls, each with the type of its result.
 const aggregates: [kind: Kind, form: string][] = [
   ['int8', 'count(*)'],
   ['int8', 'count({any})'],
@@ -508,22 +509,22 @@ const aggregates: [kind: Kind, form: string][] = [
 ];
 
 export interface Statement {
-  sql: string; // with ~literals
-  sorted: boolean; // the order of its rows is given
-  unsorted?: string; // the same without ORDER BY and LIMIT
-  writes?: string; // the table that it changes
+  sql: string; // SQL in which integer literals are written as ~7
+  sorted: boolean; // true if the statement defines the order of its rows
+  unsorted?: string; // the statement without its ORDER BY and LIMIT
+  writes?: string; // name of the table that the statement modifies
 }
 
 export class Generator {
   private aliases = 0;
   private columns: Column[] = [];
-  private readable: Table[] = []; // by scalar subqueries inside expressions
+  private readable: Table[] = []; // tables that scalar subqueries in expressions may read
   constructor(
     private readonly r: Random,
-    readonly wildness: number, // how often a literal is an edge of its type
+    readonly wildness: number, // probability that a literal is an edge case of its type
   ) {}
 
-  // Schemas and rows.
+  // ---- schemas and rows ----
   table(name: string): Table {
     const r = this.r;
     const kinds = r.chance(0.5) ? [...stored] : Array.from({ length: r.range(2, 9) }, () => r.pick(stored));
@@ -559,7 +560,7 @@ export class Generator {
     return `INSERT INTO ${t.name} (${t.columns.map((c) => c.name).join(', ')}) VALUES ${rows.join(', ')}`;
   }
 
-  // Expressions.
+  // ---- expressions ----
   private leaf(kind: Kind): string {
     const r = this.r;
     const own = this.columns.filter((c) => c.kind === kind);
@@ -577,7 +578,7 @@ export class Generator {
     if (kind === 'any') {
       return this.expr(r.pick(stored), depth);
     }
-    if (kind === 'word') { // what is the same text whatever its type's digits are
+    if (kind === 'word') { // Only types whose text form does not depend on precision or scale.
       return this.expr(
         r.pick(['int2', 'int4', 'int8', 'float8', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'interval']), depth);
     }
@@ -606,7 +607,8 @@ export class Generator {
         return last;
       }
       if (what === 't1') {
-        const keys = this.columns.filter((c) => comparable.includes(c.kind)); // rows that tie are alike
+        // Order by all comparable columns, so that tied rows are identical.
+        const keys = this.columns.filter((c) => comparable.includes(c.kind));
         return keys.length > 0 ? keys.map((c) => c.name).join(', ') : '1';
       }
       if (what.startsWith('col:')) {
@@ -617,7 +619,7 @@ export class Generator {
         whole;
     });
   }
-  // Runs make() with these columns in scope; they hide what was there unless outer is kept.
+  // Calls make() with `columns` as the only columns in scope, and then restores the previous scope.
   private within<T>(columns: Column[], make: () => T): T {
     const before = this.columns;
     this.columns = columns;
@@ -629,7 +631,8 @@ export class Generator {
   }
   private aggregate(): { kind: Kind; text: string } {
     const r = this.r;
-    // docs/differences.md, Statements that run in DuckDB: NaN and infinities in these.
+    // Statistical aggregates treat NaN and infinities differently, so skip them if edge cases are enabled. See
+    // docs/differences.md, "Statements that run in DuckDB".
     const sane = aggregates.filter(
       ([, form]) => this.wildness === 0 || !/^(stddev|var_|corr|covar|regr_s|percentile_cont)/.test(form));
     const [kind, form] = r.pick(sane);
@@ -641,7 +644,8 @@ export class Generator {
         filter
     };
   }
-  // docs/differences.md, Statements that run in DuckDB: where no subquery may stand.
+  // Calls make() with scalar subqueries disabled, for contexts in which DuckDB does not support them. See
+  // docs/differences.md, "Statements that run in DuckDB".
   private withoutScalars<T>(make: () => T): T {
     const before = this.readable;
     this.readable = [];
@@ -655,7 +659,7 @@ export class Generator {
     return `q${++this.aliases}`;
   }
 
-  // FROM: its text and what it brings into scope.
+  // Returns a FROM item and the columns that it brings into scope.
   private source(tables: Table[], depth: number): { text: string; columns: Column[] } {
     const r = this.r;
     const alias = this.alias();
@@ -666,7 +670,8 @@ export class Generator {
     }
     if (depth > 0 && r.chance(0.06)) {
       const kinds = Array.from({ length: r.range(1, 3) }, () => r.pick(comparable));
-      const open = (k: Kind) => r.pick(['NULL', ...(literals[k] ?? [])]); // takes the type of the first row
+      // An untyped literal gets its type from the first row.
+      const open = (k: Kind) => r.pick(['NULL', ...(literals[k] ?? [])]);
       const rows = this.within([],
         () => Array.from({ length: r.range(1, 4) },
           (_, row) => `(${kinds.map((k) => (row > 0 && r.chance(0.2) ? open(k) : this.expr(k, 1))).join(', ')})`));
@@ -704,7 +709,7 @@ export class Generator {
         (a) =>
           right.columns.filter((b) => a.kind === b.kind && comparable.includes(a.kind)).map((b) => [a.name, b.name]));
       const equal = pairs.length > 0 ? r.pick(pairs) : ['1', '1'];
-      // A full join takes only equalities in PostgreSQL.
+      // PostgreSQL accepts only equality conditions in a FULL JOIN.
       const condition = () => this.within(both, () => this.expr('bool', 1));
       const extra = kind !== 'FULL JOIN' && r.chance(0.3) ?
         ` AND ${kind === 'JOIN' ? condition() : this.withoutScalars(condition)}` :
@@ -762,7 +767,8 @@ export class Generator {
   }
   private windowed(): { kind: Kind; text: string } {
     const r = this.r;
-    const key = this.columns.filter((c) => comparable.includes(c.kind)).map((c) => c.name); // rows that tie are alike
+    // Order by all comparable columns, so that tied rows are identical.
+    const key = this.columns.filter((c) => comparable.includes(c.kind)).map((c) => c.name);
     const partition = r.chance(0.5) ? `PARTITION BY ${this.leaf(r.pick(comparable))} ` : '';
     const order = 'ORDER BY ' +
       [this.leaf(r.pick(ordered)) + r.pick(['', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST']), ...key].join(', ');
@@ -796,7 +802,7 @@ export class Generator {
     return { kind, text: `${call} OVER (${partition}${order}${framed ? frame : ''})` };
   }
 
-  // A SELECT without ORDER BY and LIMIT, whose columns are named o0, o1, …
+  // Returns a SELECT without ORDER BY and LIMIT, whose columns are named o0, o1 and so on.
   query(tables: Table[], depth: number, outer: Column[] = []): { sql: string; columns: Column[] } {
     const r = this.r;
     const from = this.from(tables, depth);
@@ -842,7 +848,7 @@ export class Generator {
       return done(list, '', distinct);
     });
   }
-  // A whole SELECT; `depth` 0 is one table.
+  // Returns a complete SELECT. With a `depth` of 0, it reads a single table.
   select(tables: Table[], depth: number): Statement {
     const r = this.r;
     this.aliases = 0;
@@ -872,7 +878,7 @@ export class Generator {
   private setOperation(tables: Table[], depth: number): { sql: string; columns: Column[] } {
     const r = this.r;
     const kinds = Array.from({ length: r.range(1, 3) }, () => r.pick(comparable));
-    // Numbers of several types meet in the widest.
+    // Sometimes uses a narrower numeric type, which the set operation must widen.
     const narrower = (k: Kind) => (k === 'num' && r.chance(0.3) ? r.pick<Kind>(['int4', 'int8']) :
         k === 'int8' && r.chance(0.2) ? 'int4' :
           k);
@@ -887,7 +893,7 @@ export class Generator {
       `${side(true)} ${operator()} ${side(false)}`;
     return { sql, columns: kinds.map((kind, i) => ({ name: `o${i}`, kind })) };
   }
-  // One row, one expression after another: errors have to agree.
+  // Returns a SELECT that evaluates one expression on one row, so both servers must report the same error, if any.
   single(t: Table, id: number): Statement {
     const columns = t.columns;
     return this.within(columns, () => {
@@ -896,7 +902,7 @@ export class Generator {
     });
   }
 
-  // A condition over one table.
+  // Returns a random condition on the columns of one table.
   predicate(t: Table): string {
     return this.within(t.columns, () => this.expr('bool', 3));
   }

@@ -1,16 +1,15 @@
-// Ports for the servers that tests start.
+// Allocates ports for the servers that tests start.
 //
-// They lie below the range from which the kernel takes the ports of clients. A client that tries again and again to
-// reach a port of that range, while no server listens there, is at some time given that very port: then it is connected
-// to itself and holds the server's port.
+// The ports are below the kernel's ephemeral range. A client that repeatedly connects to an ephemeral port with no
+// listener is eventually assigned that same port. It then connects to itself and occupies the server's port.
 //
-// Several test processes run side by side. Who wants a port claims it first: a socket at the same port of another
-// loopback address, kept until the process ends, which tells the other processes to leave that port alone.
+// Several test processes run concurrently. To reserve a port, a process binds the same port on another loopback
+// address, and keeps that socket until it exits.
 import { subscribe } from 'node:diagnostics_channel';
 import { readFileSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 
-const first = 10_081; // fetch refuses 10080
+const first = 10_081; // fetch() blocks port 10080.
 const ofClients = Number(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').split(/\s+/)[0]);
 const count = (ofClients > first ? ofClients : 32_768) - first;
 
@@ -21,7 +20,7 @@ async function isBound(server: Server, host: string, port: number): Promise<bool
   });
 }
 
-/** A port at which nobody listens, and which no other test process will take. */
+/** Returns an unused port, and reserves it so that no other test process uses it. */
 export async function freePort(): Promise<number> {
   const start = Math.floor(Math.random() * count);
   for (let i = 0; i < count; i++) {
@@ -38,7 +37,7 @@ export async function freePort(): Promise<number> {
   throw new Error(`no free port between ${first} and ${first + count}`);
 }
 
-/** Listens at 127.0.0.1 and keeps the process from ending no longer than its other work. */
+/** Listens on 127.0.0.1 and returns the port. The listener does not keep the process alive. */
 export async function listen(server: Server, port?: number): Promise<number> {
   const at = port ?? (await freePort());
   await new Promise<void>((done, fail) => server.once('error', fail).listen(at, '127.0.0.1', done));
@@ -46,8 +45,8 @@ export async function listen(server: Server, port?: number): Promise<number> {
   return at;
 }
 
-// Where a test has the server choose its port, it may still be one of the clients' range: a connection to oneself is
-// refused.
+// A server that chooses its own port can get an ephemeral one, so treat a socket that connects to itself as a refused
+// connection.
 subscribe('net.client.socket', (message) => {
   const { socket } = message as { socket: Socket };
   socket.once('connect', () => {

@@ -1,4 +1,5 @@
-// Identity providers: a real one (the npm package oidc-provider), and one that signs and answers whatever a test wants.
+// Identity providers for tests: a real one (the npm package oidc-provider), and a fake one whose tokens and responses
+// the test controls.
 import { constants, createHash, generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server as HttpServer, type ServerResponse } from 'node:http';
 import { createRequire } from 'node:module';
@@ -30,7 +31,7 @@ export function makeKey(alg: string, modulusLength = 2048): Key {
 
 export const publicJwk = ({ kid, publicKey }: Key): Json => ({ ...publicKey.export({ format: 'jwk' }), kid });
 
-/** `claims` as a text: what JSON.stringify would not write. */
+/** Returns a signed JWT. Pass `claims` as a string to sign JSON that JSON.stringify() would not produce. */
 export function signJwt({ alg, kid, privateKey }: Key, claims: Json | string, header: Json = {}): string {
   const signed = `${encode({ alg, kid, typ: 'JWT', ...header })}.${encode(claims)}`;
   const pss = alg.startsWith('PS') &&
@@ -49,11 +50,11 @@ async function serve(answer: (req: IncomingMessage, res: ServerResponse) => void
 export class FakeProvider {
   issuer = '';
   keys = [makeKey('ES256')];
-  /** Members of its discovery document, over the usual ones. */
+  /** Fields that are added to the discovery document, overriding the defaults. */
   discovery: Json = {};
-  /** In place of the public halves of `keys`. */
+  /** If set, the keys to publish instead of the public keys of `keys`. */
   published?: Json[];
-  /** True: it has taken the request. */
+  /** Called first for every request. Returns true if it has handled the request. */
   intercept?: (req: IncomingMessage, res: ServerResponse) => boolean;
   keyFetches = 0;
 
@@ -88,11 +89,11 @@ export class FakeProvider {
   }
 }
 
-// ---- the real one ----
+// ---- the real provider ----
 
-// package.json holds its dependency is-generator-function at 1.1.0: tsx cannot load later ones.
+// package.json pins this package's dependency is-generator-function to 1.1.0, because tsx cannot load later versions.
 const PACKAGE = 'oidc-provider';
-/** For a test's `skip`. */
+/** The reason why the real provider is unavailable, or false if it is installed. Use it as a test's `skip` option. */
 export const lacksProvider = (() => {
   try {
     return !createRequire(import.meta.url).resolve(PACKAGE);
@@ -102,7 +103,10 @@ export const lacksProvider = (() => {
 })();
 export const CLIENT_SECRET = 'a secret: with 100% odd+characters';
 
-/** Its clients: `console` has a secret, `public` has none. Whoever types a name at its page is that person. */
+/**
+ * Starts the real provider and returns its issuer URL. It has two clients: `console` with a secret, and `public`
+ * without one. Its login page accepts any name without a password.
+ */
 export async function startProvider(redirect_uris: string[]): Promise<string> {
   const { default: Provider } = await import(PACKAGE);
   const [, issuer] = await serve(async (req, res) => {
@@ -139,7 +143,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
   return issuer;
 }
 
-/** What a browser does at the real one. Returns the address to which it is sent back. */
+/** Logs in to the real provider as a browser would, and returns the URL to which the provider redirects. */
 export async function logInAt(address: string, name: string): Promise<URL> {
   const cookies = new Map<string, string>();
   let url = new URL(address);
@@ -156,7 +160,7 @@ export async function logInAt(address: string, name: string): Promise<URL> {
   return url;
 }
 
-// ---- the two halves of a login by code ----
+// ---- the two steps of the authorization code flow ----
 
 export async function postAuth(server: Server, name: string, body: Json): Promise<Json & { http: number }> {
   const path = `/v1/api/auth/${name}`;
@@ -169,7 +173,7 @@ export async function postAuth(server: Server, name: string, body: Json): Promis
 
 export const challengeOf = (verifier: string) => createHash('sha256').update(verifier).digest('base64url');
 
-/** Returns the body for `exchange`. */
+/** Obtains an authorization code for the user `name`, and returns the request body for the `exchange` endpoint. */
 export async function getCode(server: Server, provider: string, redirect_uri: string, name: string) {
   const code_verifier = randomBytes(32).toString('base64url');
   const { url } = await postAuth(server, 'authorize',

@@ -1,5 +1,6 @@
-// Random SELECTs with joins, derived tables, WITH, views and subqueries, over small tables with NULLs and repeated
-// values. None can fail, and ORDER BY leaves no ties where a LIMIT follows: there is one right answer.
+// Generates random SELECTs with joins, derived tables, WITH, views and subqueries, on small tables with NULLs and
+// duplicate values. No query can fail, and an ORDER BY before a LIMIT has no ties, so each has exactly one correct
+// result.
 import type { Random } from './random.js';
 
 export function joinTables(r: Random): string[] {
@@ -27,7 +28,8 @@ const relations = [
   '(SELECT * FROM (VALUES (1, 2, NULL), (2, 2, 5), (7, NULL, 1)) list(id, k, v))',
 ];
 
-// Every relation has the columns id, k and v. Lists of strings are the aliases in sight.
+// Generates the queries. Every relation has the columns id, k and v. The string array parameters, such as `own` and
+// `outer`, list the aliases that are in scope.
 export class JoinGenerator {
   private aliases = 0;
   private withs: string[] = [];
@@ -97,7 +99,7 @@ export class JoinGenerator {
     }
     return { text, own };
   }
-  // FROM and WHERE.
+  // Returns the FROM and WHERE clauses of a query over `n` relations, and the aliases that they define.
   private source(outer: string[], depth: number, n = this.r.pick([1, 1, 2])): { text: string; own: string[] } {
     const { text, own } = this.joins(n, depth);
     const conditions = Array.from({ length: this.r.int(3) }, () => this.condition(own, outer, depth));

@@ -1,4 +1,4 @@
-// Repeatable randomness, test sizes and waiting.
+// Helpers for seeded random numbers, scaling the size of tests, and waiting for conditions.
 import assert from 'node:assert/strict';
 import './assert.js';
 
@@ -58,7 +58,7 @@ export function sleep(ms: number): Promise<void> {
 /** Slows a loop that only generates background load. In `make test-long` such a loop runs at full speed. */
 export async function pace(): Promise<void> {
   if (!long) {
-    await sleep(10); // leaves the processor to the operation under test
+    await sleep(10); // yields the processor to the operation under test
   }
 }
 
@@ -66,7 +66,8 @@ export async function pace(): Promise<void> {
 export async function eventually<T>(probe: () => Promise<T> | T, ms = 10_000): Promise<T> {
   const start = Date.now();
   for (let pause = 1; ; pause *= 2) {
-    const isLast = Date.now() > start + ms; // a probe that a pause has interrupted is not the last one
+    // Check the deadline before the probe, so that a process stall during a probe does not make it the last attempt.
+    const isLast = Date.now() > start + ms;
     try {
       return await probe();
     } catch (e) {

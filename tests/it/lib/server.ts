@@ -1,8 +1,8 @@
-// A real server in a directory of its own: start on a free port of its own, stop, kill, restart.
+// Runs a real server in its own temporary directory and on a free port, and stops, kills or restarts it.
 //
-// Nothing of the machine's configuration reaches it: the environment is cleaned, HOME and XDG_RUNTIME_DIR are in the
-// temporary directory, so that the local root token is found there. The binary is the one with fault
-// injection, $KALAMDB_BUILD/tests/kalamdb-server; KALAMDB_BUILD defaults to build/release.
+// The server is isolated from the machine's configuration. Its environment is cleared, and HOME and XDG_RUNTIME_DIR
+// point into the temporary directory, which therefore contains the local root token. The default binary is the one with
+// fault injection, $KALAMDB_BUILD/tests/kalamdb-server. KALAMDB_BUILD defaults to build/release.
 import { spawn, type ChildProcess } from 'node:child_process';
 import {
   closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync,
@@ -29,22 +29,22 @@ export type Config = Record<string, ConfigValue>;
 export interface StartOptions {
   config?: Config;
   env?: Record<string, string>;
-  dir?: string; // holds data/, run/, server.toml and server.log; made when not given
+  dir?: string; // directory for data/, run/, server.toml and server.log; defaults to a new temporary directory
   dataDir?: string;
-  port?: number; // a free one when not given
-  binary?: string; // serverBinary when not given
-  wrapper?: string[]; // a command that runs the one after it
+  port?: number; // defaults to a free port
+  binary?: string; // defaults to serverBinary
+  wrapper?: string[]; // command prefix that runs the server, such as prlimit with its options
 }
 
-// Tests make many cheap logins and many requests from one address.
+// Default settings for tests, which log in often and send many requests from one address.
 const testConfig: Config = {
   'auth.bcrypt_cost': 4,
   'rate_limit.max_queries_per_sec': 0,
   'rate_limit.max_messages_per_sec': 0,
   'rate_limit.max_auth_requests_per_ip_per_sec': 0,
   'logging.level': 'warn',
-  'retention.enable_dba_stats': false, // rows and commits that no test has asked for
-  'flush.default_row_limit': 0, // tests say when rows move
+  'retention.enable_dba_stats': false, // avoids background writes that tests do not expect
+  'flush.default_row_limit': 0, // disables automatic flushes, so that tests control when rows are archived
   'flush.default_time_interval': 0,
 };
 
@@ -79,12 +79,12 @@ process.on('exit', () => {
   }
 });
 
-/** False in the benchmarks and the SQL runner, which use this module without node:test. */
+/** True in a test file, and false in the benchmarks and the SQL runner, which use this module without node:test. */
 export const inTestFile = /\.test\.\w+$/.test(process.argv[1] ?? '');
 
 if (inTestFile) {
-  // A test that fails leaves its server, and the process would wait for it. This runs before the hooks of the tests,
-  // which still stop theirs.
+  // A failed test can leave its server running, which would keep the process alive. This hook runs before the tests'
+  // own hooks, which can still stop their servers.
   after(() => running.forEach((child) => {
     child.unref();
     (child.stdout as Socket).unref();
@@ -94,7 +94,7 @@ if (inTestFile) {
 /** True under any sanitizer. Such a server is slow, and keeps freed memory. */
 export const isSanitized = /asan|tsan/.test(build);
 
-/** The thread sanitizer makes a second of DuckDB's work a minute, and takes many times the memory. */
+/** True under ThreadSanitizer, which makes DuckDB about 60 times slower and multiplies memory use. */
 export const underTsan = /tsan/.test(process.env.KALAMDB_BUILD ?? '');
 
 export function makeTempDir(parent = tmpdir()): string {
@@ -120,11 +120,11 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
 export class Server {
   readonly dir: string;
   url = '';
-  binary: string; // of the next start
+  binary: string; // executable to use for the next start
   private child!: ChildProcess;
   private exited!: Promise<{ code: number | null; signal: string | null }>;
   private constructor(
-    public port: number, // the same after a restart
+    public port: number, // port to listen on, which is kept across restarts
     private readonly options: StartOptions,
   ) {
     this.dir = options.dir ?? makeTempDir();
@@ -228,7 +228,7 @@ export class Server {
     return running.has(this.child);
   }
 
-  // A sanitizer's report or a failed assertion is a failure of whichever test stops the server.
+  // Throws if the log contains a sanitizer report or a failed assertion, which fails the test that stops the server.
   private checkLog(): void {
     const report =
       /(AddressSanitizer|ThreadSanitizer|LeakSanitizer|runtime error:|[Aa]ssertion .*failed)[^]*/.exec(this.log());
@@ -241,7 +241,7 @@ export class Server {
     return await this.exited;
   }
 
-  // SIGTERM; a server that is not gone in time, or that ends with anything but 0, is an error.
+  // Stops the server with SIGTERM. Throws if it does not exit within `ms` milliseconds, or exits with a nonzero status.
   async stop(ms = 20_000): Promise<void> {
     if (this.alive()) {
       this.child.kill('SIGTERM');
@@ -267,7 +267,7 @@ export class Server {
     this.checkLog();
   }
 
-  /** For its next start. */
+  /** Changes settings and, optionally, the port. The changes take effect at the next start. */
   configure(config: Config, port = this.port): void {
     this.options.config = { ...this.options.config, ...config };
     this.port = port;
@@ -282,11 +282,11 @@ export class Server {
     await this.launch();
   }
 
-  // The local superuser, by the token file.
+  // Returns the token of the local superuser from the token file.
   rootToken(): string {
     return readFileSync(this.tokenFile, 'utf8').trim();
   }
-  // Reads url and token anew at each request, so that it outlives restarts.
+  // Returns a client for the superuser. It reads the URL and token for each request, so it stays valid across restarts.
   root(): Client {
     return new Client(() => this.url, () => this.rootToken(), 'root');
   }

@@ -1,6 +1,9 @@
-// The shortest list that still fails: parts are left out, halves first, for as long as that changes nothing.
+// Minimizes a failing test input by removing ever smaller parts of it for as long as it still fails.
 
-/** `fails` of the whole list is known to be true. Ends at `end` (Date.now()) with the best so far. */
+/**
+ * Returns a short sublist for which `fails` is true. `fails` must be true for the whole list. At the deadline `end`, a
+ * Date.now() value, returns the shortest list found so far.
+ */
 export async function shortest<T>(
   list: readonly T[], fails: (list: readonly T[]) => Promise<boolean>, end: number): Promise<readonly T[]> {
   let best = list;

@@ -1,4 +1,4 @@
-// The routes under /v1/api/auth as a stranger calls them, and the mails that they ask for.
+// Calls the endpoints under /v1/api/auth as an unauthenticated client, and reads the emails that they queue.
 import assert from 'node:assert/strict';
 import { assertAnswerDescribed } from './described.js';
 import { Client } from './http.js';
@@ -32,7 +32,7 @@ export async function ask(server: Server, route: string, body?: object, headers:
   return { ...json, http: reply.status };
 }
 
-/** What must succeed. */
+/** Calls an authentication endpoint, and asserts that it returns status 200. */
 export async function granted(...call: Parameters<typeof ask>): Promise<Answer> {
   const answer = await ask(...call);
   assert.equal(answer.http, 200, JSON.stringify(answer));
@@ -48,7 +48,7 @@ export const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
 export const clientOf = (server: Server, { user, access_token }: Session) =>
   new Client(() => server.url, () => access_token, user.id);
 
-/** All that were sent to one address, the oldest first. */
+/** Returns all emails that were queued for one address, oldest first. */
 export async function mailsTo(server: Server, email: string): Promise<Mail[]> {
   const messages = await server.root().objects('CONSUME FROM auth.mails FROM EARLIEST LIMIT 1000');
   return messages.map(({ payload }) => JSON.parse(String(payload)) as Mail).filter((mail) => mail.email === email);

@@ -1,4 +1,4 @@
-// What a consumer knows of standing queries from their messages alone.
+// A consumer that reconstructs the results of standing queries from their topic messages alone.
 import assert from 'node:assert/strict';
 import type { Client, Row } from './http.js';
 import { eventually } from './random.js';
@@ -11,8 +11,10 @@ export interface Told {
   row: Row;
 }
 
-/** Reads a topic with one partition from its start, and keeps each answer. A message that could not follow the ones
- *  before it fails the test: that is one lost, or one too many. */
+/**
+ * Reads a single-partition topic from its start, and maintains the result of each query. A message that is inconsistent
+ * with the earlier ones fails the test, because it indicates a lost or duplicate message.
+ */
 export class Listener {
   private offset = 0;
   private readonly answers = new Map<string, Map<string, Row>>();
@@ -21,7 +23,7 @@ export class Listener {
     private readonly topic: string,
   ) {}
 
-  /** The messages since the last call. */
+  /** Consumes and returns the messages that were published since the last call. */
   async news(): Promise<Told[]> {
     const all: Told[] = [];
     for (let more = true; more;) {
@@ -55,12 +57,12 @@ export class Listener {
     return this.answers.get(name) ?? this.answers.set(name, new Map()).get(name)!;
   }
 
-  /** The same as "op key". */
+  /** Consumes the new messages like poll(), and formats each as "op key". */
   async brief(): Promise<string[]> {
     return (await this.news()).map((m) => `${m.op} ${m.key}`);
   }
 
-  /** Waits for as many messages as are expected, and compares them. */
+  /** Waits until the expected number of messages has arrived, and asserts that they match `wanted`. */
   async expect(...wanted: string[]): Promise<void> {
     const got: string[] = [];
     for (const end = Date.now() + 20_000; got.length < wanted.length && Date.now() < end;) {

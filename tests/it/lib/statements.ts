@@ -1,7 +1,9 @@
-// Random statements. Two sources are read from the repository, so that what is added there is covered by itself: every
-// function that func.def and duck_functions.def list, called with extremes, and the statements of tests/sql, in their
-// order, each followed by copies of it in which something was changed. The third are the rules of grammar.ts, and
-// the fourth the deep and wide statements of growth.ts.
+// Generates random statements from four sources. The first two are read from the repository, so additions there are
+// covered automatically:
+// - calls of every function in func.def and duck_functions.def, with extreme arguments
+// - the statements of tests/sql in their original order, each followed by mutated copies
+// - the rules of grammar.ts
+// - the deep and wide statements of growth.ts
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parse } from '../../sql/format.js';
@@ -15,7 +17,7 @@ export interface Statement {
   sql: string;
   params?: unknown[];
   as: 'dba' | 'user';
-  live?: boolean; // a subscription, over a WebSocket
+  live?: boolean; // true to send the statement as a subscription over a WebSocket
 }
 
 // ---- values ----
@@ -56,7 +58,7 @@ const intervals = [
   "'1 year -13 months 40 days -25:00:00.000001'"
 ].map((v) => `INTERVAL ${v}`);
 
-// Letters of func.def (struct kl_func in expr/node.h) -> values.
+// Sample values for each type letter of func.def (see struct kl_func in expr/node.h).
 const byLetter: Record<string, string[]> = {
   i: integers,
   I: integers.map((v) => `${v}::INT`),
@@ -79,7 +81,7 @@ const byLetter: Record<string, string[]> = {
 const kinds = Object.keys(byLetter);
 const arrays = ['ARRAY[1, 2, NULL]', "ARRAY['a', NULL]", 'ARRAY[[1], [2]]', "'{}'::INT[]", 'ARRAY[]::TEXT[]'];
 
-/** The table extremes.t: for each letter a column. */
+/** Maps each type letter to the column of extremes.t that has this type. */
 const columns: Record<string, string> = {
   i: 'big', I: 'int4', S: 'int2', d: 'dbl', f: 'flt', D: 'dec', n: 'dec', b: 'bool', B: 'bytes', j: 'json', s: 'ts',
   c: 'clock', v: 'vec', t: 'txt'
@@ -99,8 +101,8 @@ const extremeRows = `INSERT INTO extremes.t VALUES
 
 interface Signature {
   name: string;
-  args: string; // letters; '?': any number of anything
-  over: boolean; // an aggregate, or a function for windows
+  args: string; // type letters of the parameters, or '?' for any number of arguments of any type
+  over: boolean; // true for an aggregate or window function
 }
 
 function readSignatures(): Signature[] {
@@ -140,7 +142,7 @@ export class Statements {
   private readonly files = readFiles();
   private readonly grammar: Grammar;
   private readonly growth: Growth;
-  /** What an administrator sends to a new server, and then everybody who sends statements. */
+  /** Statements that an administrator runs on a new server. Each user that sends statements then runs `rows`. */
   readonly setUp: string[];
   readonly rows: string[];
 
@@ -155,7 +157,7 @@ export class Statements {
     return quoted(this.random.pick(texts));
   }
 
-  // A value for a parameter of this letter, at times of another kind.
+  // Returns an argument for a parameter with this type letter. Occasionally, the argument has a different type.
   private value(letter: string, stored: boolean, depth: number): string {
     const { random } = this;
     if (random.chance(0.06)) {
@@ -172,7 +174,7 @@ export class Statements {
       'akyp'.includes(kind) && random.chance(0.5) ? random.pick(byLetter[random.pick(kinds)]) : this.text();
   }
 
-  // Letters of as many parameters as the signature allows, now and then of one more or less.
+  // Returns the type letters of a random argument list for the signature. Occasionally, it has an extra argument.
   private letters(args: string): string[] {
     const { random } = this;
     if (args === '?') {
@@ -194,10 +196,11 @@ export class Statements {
       return `(${values[0]} ${name.replace('*', '')} ${values[1]})`;
     }
     const windows = ['', ' OVER ()', ' OVER (ORDER BY big)', ' OVER (PARTITION BY int4 ROWS 1 PRECEDING)'];
-    return `"${name}"(${values.join(', ')})${over && stored ? this.random.pick(windows) : ''}`; // some are keywords
+    // The name is quoted because some function names are keywords.
+    return `"${name}"(${values.join(', ')})${over && stored ? this.random.pick(windows) : ''}`;
   }
 
-  // Statements that have a call of a function in them.
+  // Returns a statement that contains a random function call.
   private calls(): Statement {
     const { random } = this;
     const stored = random.chance(0.6);
@@ -219,7 +222,7 @@ export class Statements {
       `"${'ä'.repeat(40)}"`, 'a.b.c.d']);
   }
 
-  // Another token in the place of this one.
+  // Returns a random replacement for a token.
   private instead(token: string): string {
     const { random } = this;
     if (token.startsWith("'")) {
@@ -231,7 +234,7 @@ export class Statements {
     return /^["A-Za-z_]/.test(token) ? this.name() : random.pick([',', '(', ')', '.', '=', ';', '*', '::', '-', '$1']);
   }
 
-  // The statement with something changed, left out, or there several times.
+  // Returns a mutated copy of a statement, in which tokens are replaced, removed or repeated.
   private changed({ sql }: Statement): Statement {
     const { random } = this;
     const parts = sql.match(tokens) ?? [sql];
@@ -253,7 +256,10 @@ export class Statements {
       ...(random.chance(0.1) ? { params: [random.pick([random.pick(texts), 7, -0.5, null, true])] } : {}) };
   }
 
-  /** Statements that belong together: those of a file, and others between them. */
+  /**
+   * Yields a sequence of related statements: one from growth.ts, 50 from grammar.ts, or those of one SQL test file,
+   * interleaved with mutations and function calls.
+   */
   *episode(): Generator<Statement> {
     const { random } = this;
     if (random.chance(0.2)) {

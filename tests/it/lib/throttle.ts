@@ -1,5 +1,4 @@
-// Between a client and the server: hands on what the server sends at a rate of its own, so that the server sees a
-// reader who is slow.
+// A proxy that limits the rate at which the server's data reaches a client, so that the server sees a slow reader.
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
 import { Client } from './http.js';
 import { listen } from './ports.js';
@@ -7,11 +6,12 @@ import { listen } from './ports.js';
 const tick_ms = 50;
 
 export class Throttle {
-  passed = 0; // bytes from the server
+  passed = 0; // number of bytes forwarded from the server at the limited rate
   private readonly lines = new Set<Socket>();
   private constructor(
     private readonly listener: Server,
-    public bytesPerSecond: number, // Infinity: from now on as fast as it goes
+    // rate limit; setting it to Infinity removes the limit permanently for open connections
+    public bytesPerSecond: number,
   ) {}
 
   static async start(server: Client, bytesPerSecond: number): Promise<Throttle> {
@@ -22,7 +22,7 @@ export class Throttle {
     await listen(listener);
     return throttle;
   }
-  // The same user, through here.
+  // Returns a client for the same user that connects through this proxy.
   client(of: Client): Client {
     return new Client(
       () => `http://127.0.0.1:${(this.listener.address() as AddressInfo).port}`, () => of.token, of.user);

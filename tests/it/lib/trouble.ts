@@ -1,18 +1,18 @@
-// A proxy in front of an object store that counts what is asked of it and, when told to, makes trouble.
+// A proxy in front of an object store that records requests and injects faults on demand.
 import { createServer, request as send, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { listen } from './ports.js';
 
 export type Trouble =
-  | { kind: 'status'; status: number; code: string } // every request is answered so
-  | { kind: 'stall' | 'truncate' | 'damage' } // of bodies that come
-  | { kind: 'clock'; offMs: number } // the store's clock, against which it checks signatures of S3
-  | { kind: 'delay'; ms: number } // of requests
-  | { kind: 'refuse' }; // nobody listens
+  | { kind: 'status'; status: number; code: string } // responds to requests with this error
+  | { kind: 'stall' | 'truncate' | 'damage' } // stalls, truncates or corrupts the bodies of GET responses
+  | { kind: 'clock'; offMs: number } // offsets the store's clock, against which S3 request times are checked
+  | { kind: 'delay'; ms: number } // delays requests
+  | { kind: 'refuse' }; // refuses connections
 
 const skewedMs = 15 * 60_000;
 
-// The server asks for it now and then, to learn whether the store can be reached.
+// Recognizes the request that the server sends periodically to check whether the store is reachable.
 const isLook = (url?: string) => url?.endsWith('/kalamdb-is-it-there');
 
 function signedAt(request: IncomingMessage): number {
@@ -21,7 +21,7 @@ function signedAt(request: IncomingMessage): number {
 }
 
 export class TroubledStore {
-  readonly requests: string[] = []; // "GET /bucket/path"
+  readonly requests: string[] = []; // all requests received so far, such as "GET /bucket/path"
   private trouble?: Trouble;
   private left = 0;
   private readonly stalled = new Set<() => void>();
@@ -45,12 +45,12 @@ export class TroubledStore {
     return `http://127.0.0.1:${this.port}${this.target.pathname.replace(/\/$/, '')}`;
   }
 
-  // Reads of objects, without listings.
+  // Returns the number of GET and HEAD requests so far, excluding health probes.
   get reads(): number {
     return this.requests.filter((r) => /^(GET|HEAD)/.test(r) && !isLook(r)).length;
   }
 
-  // For the next `times` requests that it applies to, or until calm() is called.
+  // Injects a fault into the next `times` requests to which it applies, or until heal() is called.
   async make(trouble: Trouble, times = Infinity): Promise<void> {
     const refused = this.trouble?.kind === 'refuse';
     this.trouble = trouble;
@@ -112,7 +112,8 @@ export class TroubledStore {
     if (delay?.kind === 'delay') {
       await new Promise((done) => setTimeout(done, delay.ms));
     }
-    const spared = isLook(request.url) && this.left !== Infinity; // trouble that is counted is for others
+    // Health probes must not use up a fault that has a limited count.
+    const spared = isLook(request.url) && this.left !== Infinity;
     const refusal = spared ? undefined : this.refusal(request);
     if (refusal) {
       response.writeHead(refusal.status, { 'content-type': 'application/xml' });

@@ -1,8 +1,8 @@
-// Clients that ask and do not read, or do not go on.
+// Misbehaving HTTP clients that do not read their response, or do not finish sending their request.
 import { connect, type Socket } from 'node:net';
 import type { Client } from './http.js';
 
-/** Sends a request, and reads no more than the beginning of its answer. */
+/** Sends a request and reads only the first chunk of the response. The status is 0 if the connection closes first. */
 async function send({ port, hostname }: URL, request: string): Promise<{ socket: Socket; status: number }> {
   const socket = connect(Number(port), hostname);
   socket.on('error', () => undefined);
@@ -26,7 +26,7 @@ export async function askWithoutReading(client: Client, sql: string): Promise<{ 
   return await send(new URL(client.url), `POST /v1/api/sql HTTP/1.1\r\n${headers.join('\r\n')}\r\n\r\n${body}`);
 }
 
-/** Announces a body and sends none of it. */
+/** Sends request headers with a Content-Length of `bytes`, but never sends the body. */
 export function announce(url: string, bytes: number, token = ''): { socket: Socket; status: Promise<number> } {
   const { port, hostname } = new URL(url);
   const socket = connect(Number(port), hostname).on('error', () => undefined);

@@ -1,13 +1,13 @@
-// A client of PostgreSQL's protocol that shows every message: for tests of what no driver lets one see or send.
+// A low-level client for the PostgreSQL protocol that exposes every message, for testing behavior that drivers hide.
 import { createHash, createHmac, pbkdf2Sync, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createConnection, type Socket } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 
-export const PASSWORD = 'Long-Enough-7!'; // of Server.createUser
+export const PASSWORD = 'Long-Enough-7!'; // the default password of Server.createUser()
 
-/** An address of this machine that the server takes for another machine's. */
+/** A non-loopback address of this machine. The server treats connections from it as remote. */
 export const remoteAddress =
   Object.values(networkInterfaces()).flat().find((i) => i!.family === 'IPv4' && !i!.internal)?.address;
 
@@ -17,7 +17,7 @@ export const ENDLESS =
 export const int16 = (n: number) => Buffer.from([n >> 8, n]);
 export const int32 = (n: number) => Buffer.from([n >> 24, n >> 16, n >> 8, n]);
 export const text = (s: string) => Buffer.from(s + '\0');
-/** The first message of a connection has no letter. */
+/** Builds a protocol message. Pass an empty `letter` for a connection's first message, which has no type byte. */
 export function message(letter: string, ...parts: Buffer[]): Buffer {
   const body = Buffer.concat(parts);
   return Buffer.concat([Buffer.from(letter), int32(body.length + 4), body]);
@@ -31,7 +31,7 @@ export const cancelRequest = (id: number, key: number) => message('', int32(8087
 export const query = (sql: string) => message('Q', text(sql));
 export const parse = (sql: string, name = '', oids: number[] = []) =>
   message('P', text(name), text(sql), int16(oids.length), ...oids.map(int32));
-/** A Buffer goes in binary. */
+/** Builds a Bind message. Buffer values are sent in binary format. */
 export const bind = (values: Value[] = [], statement = '', portal = '', resultFormats: number[] = []) =>
   message('B', text(portal), text(statement), int16(values.length), ...values.map((v) => int16(+Buffer.isBuffer(v))),
     int16(values.length),
@@ -45,7 +45,7 @@ export const flush = message('H');
 export const copyData = (data: string | Buffer) => message('d', Buffer.from(data));
 export const copyDone = message('c');
 export const copyFail = (why: string) => message('f', text(why));
-/** Parse, Bind and Execute of the unnamed statement. */
+/** Builds the Parse, Bind and Execute messages for the unnamed statement. */
 export const run = (sql: string, ...values: Value[]) => Buffer.concat([parse(sql), bind(values), execute()]);
 
 export interface Message { letter: string; body: Buffer }
@@ -72,14 +72,17 @@ export function columnsOf({ body }: Message): string[] {
   return columns;
 }
 
-/** In a word: "T id:23", "D 1", "C SELECT 1", "E 42703", "Z I". Bytes that are no text are in hex. */
+/**
+ * Summarizes a message, such as "T id:23", "D 1", "C SELECT 1", "E 42703" or "Z I". Values that contain a zero byte are
+ * shown in hexadecimal.
+ */
 export function brief(m: Message): string {
   const shown = (v: Buffer | null) => (v === null ? 'NULL' : v.includes(0) ? `x${v.toString('hex')}` : v.toString());
   switch (m.letter) {
     case 'T': return `T ${columnsOf(m).join(',')}`;
     case 'D': return `D ${rowOf(m).map(shown).join(',')}`;
     case 'C': case 'Z': case 'S': return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
-    case 'E': case 'N': // drivers look for one routine of PostgreSQL's
+    case 'E': case 'N': // Drivers prepare a statement again if the error names this PostgreSQL routine.
       return `${m.letter} ${fieldsOf(m).C}${fieldsOf(m).R === 'RevalidateCachedQuery' ? ' prepare again' : ''}`;
     case 'd': case 'G': case 'H': return `${m.letter} ${shown(m.body)}`;
     case 'A': return `A ${m.body.toString('utf8', 4).split('\0').slice(0, 2).join(' ')}`;
@@ -100,10 +103,10 @@ export interface Login {
   password?: string;
   parameters?: Record<string, string>;
   tls?: boolean;
-  binding?: Buffer; // in place of the certificate's hash
-  from?: string; // the client's own address
+  binding?: Buffer; // SCRAM channel binding data to send instead of the certificate's hash
+  from?: string; // local address to connect from
 }
-export type Address = { port: number } | string; // a server, or the path of a Unix socket
+export type Address = { port: number } | string; // a server with a TCP port, or the path of a Unix socket
 
 export class Wire {
   readonly parameters: Record<string, string> = {};
@@ -117,7 +120,7 @@ export class Wire {
     this.listen();
   }
 
-  /** Nothing is sent. */
+  /** Opens a connection without sending anything. */
   static async open(to: Address, from?: string): Promise<Wire> {
     const socket = typeof to === 'string' ? createConnection(to)
       : createConnection({ port: to.port, host: '127.0.0.1', localAddress: from, noDelay: true });
@@ -125,7 +128,7 @@ export class Wire {
     return new Wire(socket);
   }
 
-  /** Throws a WireError when it is refused. */
+  /** Connects and authenticates. Throws a WireError if the server rejects the login. */
   static async connect(to: Address, login: Login): Promise<Wire> {
     const wire = await Wire.open(to, login.from);
     try {
@@ -144,7 +147,7 @@ export class Wire {
     this.socket.on('error', () => undefined).on('close', () => ((this.ended = true), this.wake()));
   }
 
-  /** undefined: the connection has ended before so many came. */
+  /** Reads `n` bytes. Returns undefined if the connection closes before that many arrive. */
   async bytes(n: number): Promise<Buffer | undefined> {
     while (this.chunks.reduce((sum, c) => sum + c.length, 0) < n) {
       if (this.ended) return undefined;
@@ -166,7 +169,7 @@ export class Wire {
     return m;
   }
 
-  /** Up to a message with this letter, or the connection's end. */
+  /** Reads messages up to and including one of type `letter`, or until the connection closes. */
   async until(letter = 'Z'): Promise<Message[]> {
     const all: Message[] = [];
     for (let m; all.at(-1)?.letter !== letter && (m = await this.next()); ) all.push(m);
@@ -177,13 +180,16 @@ export class Wire {
     this.socket.write(Buffer.concat(messages));
   }
 
-  /** The answers up to ReadyForQuery, in brief. A text is a simple Query. */
+  /**
+   * Sends the messages, and returns brief() summaries of the responses up to ReadyForQuery. A string is sent as a
+   * simple Query.
+   */
   async ask(...messages: (Buffer | string)[]): Promise<string[]> {
     this.send(...messages.map((m) => (typeof m === 'string' ? query(m) : m)));
     return (await this.until()).map(brief);
   }
 
-  /** The rows of a simple Query; throws a WireError. */
+  /** Runs a simple Query and returns its rows. Throws a WireError if it fails. */
   async rows(sql: string): Promise<(string | null)[][]> {
     this.send(query(sql));
     const all = await this.until();
@@ -248,7 +254,9 @@ export class Wire {
     }
   }
 
-  /** On a connection of its own, as drivers do. Returns when the server has closed that. */
+  /**
+   * Sends a CancelRequest on a separate connection, as drivers do, and waits until the server closes that connection.
+   */
   async cancel(to: Address, key = this.key): Promise<void> {
     const other = await Wire.open(to);
     other.send(cancelRequest(this.id, key));

@@ -1,4 +1,5 @@
-// Clients that work at all servers of a cluster while these fail, and say afterwards whether they were told the truth.
+// Workloads that run on all nodes of a cluster while nodes fail, and afterwards verify that the responses they received
+// were consistent.
 import assert from 'node:assert/strict';
 import { after } from 'node:test';
 import { Auth, core, createClient, LogLevel, type ClientOptions, type KalamError } from '@kalamdb/client';
@@ -8,20 +9,25 @@ import { eventually, pace, sleep, type Random } from './random.js';
 import type { Server } from './server.js';
 
 export interface Witness {
-  /** Each is called again and again, beside the others. */
+  /** Each step is called in a loop, concurrently with the other steps. */
   steps: (() => Promise<void>)[];
-  /** When the cluster is whole again and no step runs. Gives a line for the report. */
+  /**
+   * Checks the results and returns a summary line. Called after all steps have stopped and the cluster has recovered.
+   */
   testify(): Promise<string>;
 }
 
 export interface Scene {
   nodes: Server[];
-  /** Of a dba. */
+  /** The access token of a user with the dba role. */
   token: string;
   random: Random;
 }
 
-/** The witnesses work until `trouble` ends, or one of them fails, which `isOver` tells. Then they testify. */
+/**
+ * Runs the workloads concurrently with `disrupt` until it returns or a step fails, and then verifies them. `disrupt`
+ * can call `isOver` to detect such a failure.
+ */
 export async function working(witnesses: Witness[], trouble: (isOver: () => boolean) => Promise<void>): Promise<void> {
   let isOver = false;
   const work = witnesses.flatMap(({ steps }) => steps).map(async (step) => {
@@ -44,14 +50,14 @@ type Sdk = ReturnType<typeof createClient>;
 const connected: Sdk[] = [];
 after(() => Promise.all(connected.map((sdk) => sdk.disconnect())));
 
-/** A client of the SDK that knows all servers, and begins at one. */
+/** Creates an SDK client that has the URLs of all nodes, and connects to the node at index `first`. */
 export function connect({ nodes, token }: Omit<Scene, 'random'>, first: number, more?: Partial<ClientOptions>): Sdk {
   const url = [...nodes.slice(first), ...nodes.slice(0, first)].map((node) => node.url);
   connected.push(createClient({ url, auth: Auth.jwt(token), logLevel: LogLevel.None, ...more }));
   return connected.at(-1)!;
 }
 
-/** Errors after which the write has not happened, and will not. */
+/** Error codes that guarantee that the write has not taken effect and never will. */
 const REFUSALS = ['CLUSTER_UNAVAILABLE', 'NOT_LEADER', 'DISK_FULL'];
 const DOUBTS = ['COMMIT_UNKNOWN', 'FORWARD_FAILED'];
 
@@ -63,7 +69,7 @@ async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'u
   if (typeof reply !== 'string' && reply.http === 200) {
     return reply;
   }
-  await sleep(20); // a server that is down is not asked in a tight loop
+  await sleep(20); // avoids a busy loop while a node is down
   if (typeof reply === 'string') {
     return reply;
   }
@@ -74,7 +80,10 @@ async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'u
 
 const CALLS_OF_A_REGISTER = 60;
 
-/** Reads, writes and conditional writes of one row at all servers. A missing row has the value 0. */
+/**
+ * Returns a workload of reads, writes and compare-and-set operations on single rows through all nodes, which must be
+ * linearizable. A missing row has the value 0.
+ */
 export async function registers(scene: Scene): Promise<Witness> {
   const clients = clientsOf(scene);
   await clients[0].ok("CREATE TABLE default.registers (id INT PRIMARY KEY, value INT) WITH (TYPE = 'SHARED')");
@@ -122,7 +131,10 @@ export async function registers(scene: Scene): Promise<Witness> {
   };
 }
 
-/** New rows at all servers, and live queries that begin at each: of the SDK, which goes on wherever it can. */
+/**
+ * Returns a workload that inserts rows through all nodes and follows them with SDK live queries. One live query starts
+ * on each node, and the SDK fails over to other nodes as needed.
+ */
 export async function ledger(scene: Scene): Promise<Witness> {
   const clients = clientsOf(scene);
   await clients[0].ok("CREATE TABLE default.ledger (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
@@ -144,13 +156,13 @@ export async function ledger(scene: Scene): Promise<Witness> {
     const reply = await send(client, `INSERT INTO default.ledger VALUES (${id})`);
     outcomes.set(id, typeof reply === 'string' ? reply : 'written');
   }
-  /** Sent until it is answered: done twice, it would fail for its key. */
+  /** Retries an insert with an idempotency key until it succeeds. Applying it twice would violate the primary key. */
   async function writeOnce(sdk: Sdk): Promise<void> {
     const id = ++last;
     while (!outcomes.has(id)) {
       await sdk.insert('default.ledger', { id }, { idempotencyKey: `row ${id}` }).then(
         () => outcomes.set(id, 'written'),
-        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error))); // a client's pause
+        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error))); // delay before the retry
     }
   }
 
@@ -158,7 +170,8 @@ export async function ledger(scene: Scene): Promise<Witness> {
     steps: [...clients.map((client) => () => write(client)), ...listeners.map(({ sdk }) => () => writeOnce(sdk))],
     async testify() {
       const ids: number[] = [];
-      for (let page: unknown[][] | undefined; page?.length !== 0;) { // an answer has a limit
+      for (let page: unknown[][] | undefined; page?.length !== 0;) {
+        // Read in pages, because the size of a result is limited.
         page = await clients[0].rows(`SELECT id FROM default.ledger ORDER BY _seq LIMIT 50000 OFFSET ${ids.length}`);
         ids.push(...page.flat() as number[]);
       }
@@ -176,7 +189,10 @@ export async function ledger(scene: Scene): Promise<Witness> {
   };
 }
 
-/** Transactions over several requests move money between a user's account and a shared one. The sum stays. */
+/**
+ * Returns a workload of multi-request transactions that move money from a user's account to a shared account. The total
+ * must stay constant.
+ */
 export async function transfers(scene: Scene): Promise<Witness> {
   const clients = clientsOf(scene);
   await clients[0].all(['USER', 'SHARED'].map((type) => `
@@ -189,9 +205,9 @@ export async function transfers(scene: Scene): Promise<Witness> {
     await tx.sql`UPDATE default.user_money SET amount = amount - 1 WHERE id = ${id}`;
     await tx.sql`UPDATE default.shared_money SET amount = amount + 1 WHERE id = ${id}`;
   }).then(() => void done++, async (error: KalamError) => {
-    assert.ok(error.retryable || DOUBTS.includes(error.code), error); // the SDK does not try for ever
+    assert.ok(error.retryable || DOUBTS.includes(error.code), error); // The SDK limits its retries.
     doubtful++;
-    await sleep(20); // as after any other failure
+    await sleep(20); // delay after a failure, as in send()
   });
   async function audit(client: Client): Promise<void> {
     const reply = await send(client, 'SELECT SUM(amount) FROM ' +

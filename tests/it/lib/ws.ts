@@ -1,4 +1,4 @@
-// The WebSocket side of a client: messages in the order they came, gzip frames unpacked.
+// A WebSocket client that records messages in order of arrival and decompresses gzip frames.
 import { gunzipSync } from 'node:zlib';
 import WebSocket from 'ws';
 import { assertDescribed } from './described.js';
@@ -33,17 +33,18 @@ export interface SubscribeOptions {
 }
 
 export interface OpenOptions {
-  path?: string; // /v1/ws?compress=true
-  header?: boolean; // send the token with the upgrade (default) or leave authentication to the test
+  path?: string; // request path; defaults to /v1/ws?compress=true
+  // true (the default) sends the token with the upgrade request; false leaves authentication to the test
+  header?: boolean;
   headers?: Record<string, string>;
-  keep?: boolean; // messages for find() and take() (default); without them a socket may read for hours
+  keep?: boolean; // true (the default) stores messages for find() and take(); false avoids memory growth in long tests
 }
 
 export class Socket {
   readonly messages: Message[] = [];
   readonly raw: { text: string; binary: boolean }[] = [];
   onMessage: ((m: Message) => void) | undefined;
-  readonly handlers = new Map<string, (m: Message) => void>(); // by subscription id
+  readonly handlers = new Map<string, (m: Message) => void>(); // message handlers, keyed by subscription ID
   private keep = true;
   private dropped = false;
   closed: { code: number; reason: string } | undefined;
@@ -140,7 +141,7 @@ export class Socket {
     });
   }
 
-  // The first message, from place `from` on, that matches; those before it stay.
+  // Waits for the first matching message at index `from` or later, and returns it. No messages are removed.
   async find(match: (m: Message) => boolean, from = 0, ms = 10_000): Promise<Message> {
     let at = from;
     let found: Message | undefined;
@@ -159,7 +160,8 @@ export class Socket {
     );
     return found!;
   }
-  // The next n messages of a subscription, from place `from` on.
+  // Waits for `n` messages at index `from` or later, and returns them. If `id` is set, only that subscription's
+  // messages count.
   async take(n: number, id?: string, from = 0, ms = 10_000): Promise<Message[]> {
     const of = () => this.messages.slice(from).filter((m) => id === undefined || m.subscription_id === id);
     await this.until(() => of().length >= n, ms,
@@ -187,7 +189,7 @@ export class Socket {
       clearTimeout(timer);
     }
   }
-  // Breaks off: nothing that has arrived meanwhile is handed on.
+  // Terminates the connection abruptly, and discards messages that have not been processed yet.
   drop(): void {
     this.dropped = true;
     this.ws.terminate();

@@ -1,4 +1,4 @@
-// The files of a zip archive, from its directory: names and contents, checksums compared.
+// Reads a ZIP archive through its central directory, and verifies the size and checksum of each file.
 import assert from 'node:assert/strict';
 import { crc32, inflateRawSync } from 'node:zlib';
 

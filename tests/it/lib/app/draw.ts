@@ -1,5 +1,5 @@
-// The parts that statements over a made-up schema have in common: values that exist, conditions and orders. Conditions
-// and orders are data, so that plain SQL and each ORM can say them in its own way.
+// Generates the common parts of statements on a random schema: existing values, conditions and sort orders. Conditions
+// and orders are data structures, so that plain SQL and each ORM can express them in their own syntax.
 import type { Random } from '../random.js';
 import { columnOf, refsOf, type Column, type Relation, type Role, type Schema, type Table, type Value }
   from './schema.js';
@@ -7,7 +7,7 @@ import { columnOf, refsOf, type Column, type Relation, type Role, type Schema, t
 export type Parameter = Value | null | Value[];
 export interface Statement {
   kind: string;
-  sql: string; // with $1, $2 ...
+  sql: string; // SQL with the parameters $1, $2 and so on
   values: Parameter[];
 }
 export interface Condition {
@@ -26,7 +26,7 @@ export const asLiteral = (v: Parameter) =>
   (v === null ? 'NULL' : typeof v === 'number' || typeof v === 'boolean' ? String(v) : `'${asText(v)}'`);
 export const withLiterals = (s: Statement) => s.sql.replace(/\$(\d+)/g, (_, n) => asLiteral(s.values[n - 1]));
 
-/** Stands for a parameter in a statement's text, until `numbered` has seen it. */
+/** Returns a placeholder that embeds a parameter value in SQL text, until numbered() replaces it with $n. */
 export const param = (v: Parameter) => `«${JSON.stringify(v)}»`;
 export function numbered(kind: string, text: string): Statement {
   const values: Parameter[] = [];
@@ -36,11 +36,11 @@ export function numbered(kind: string, text: string): Statement {
 
 export const likePattern = ({ op, values }: Condition) => `${op === 'begins' ? '' : '%'}${values[0]}%`;
 
-/** What is drawn does not depend on the number of rows, but for the values. */
+/** Makes random choices for a schema. Apart from the values, the choices do not depend on the number of rows. */
 export class Draw {
   constructor(readonly r: Random, readonly schema: Schema) {}
 
-  /** More often the large one. */
+  /** Returns a random table, most often the largest one. */
   table(): Table {
     const { children, parents, details, tables } = this.schema;
     return this.r.pick([children, children, children, children, parents, details, ...tables]);
@@ -55,7 +55,7 @@ export class Draw {
     const some = t.columns.filter((c) => c.role === role);
     return this.r.pick(some.length > 0 ? some : t.key);
   }
-  /** Some columns, the key among them. */
+  /** Returns a random subset of the columns that always includes the key. */
   columns(t: Table): Column[] {
     const share = this.r.pick([0.2, 0.5, 1]);
     return t.columns.filter((c) => this.r.chance(share) || t.key.includes(c));
@@ -63,7 +63,7 @@ export class Draw {
   row(t: Table): number {
     return this.r.int(t.rows);
   }
-  /** That of a row, or of the next one in which it is not NULL. */
+  /** Returns the column's value in `row`, or in the next row in which it is not NULL. */
   valueAt(c: Column, row: number): Value {
     for (;; row++) {
       const value = c.value(row);
@@ -72,7 +72,10 @@ export class Draw {
       }
     }
   }
-  /** As often as rows have it; a ref may also point at any row alike. */
+  /**
+   * Returns a value with the frequency that it has in the table. For a reference column, half of the values are instead
+   * drawn uniformly from the referenced table.
+   */
   value(t: Table, c: Column): Value {
     return c.to && this.r.chance(0.5) ? this.value(c.to, c.to.key[0]) : this.valueAt(c, this.row(t));
   }
@@ -83,7 +86,7 @@ export class Draw {
     return this.r.pick([1, 5, 10, 20, 20, 25, 50, 100]);
   }
 
-  /** A range that is narrow, wide or nearly everything. */
+  /** Returns a range condition that matches between 0.1% and 90% of the rows. */
   range(t: Table, column: Column): Condition {
     const width = Math.ceil(t.rows * this.r.pick([0.001, 0.01, 0.1, 0.9]));
     const op = this.r.pick(['<', '>=', '>=', 'between'] as const);
@@ -99,14 +102,14 @@ export class Draw {
     const word = op === 'begins' ? words[0] : this.r.pick(words);
     return { column, op, values: [this.r.chance(0.15) ? 'nowhere' : word.slice(0, this.r.pick([4, 6, 20]))] };
   }
-  /** What leaves few rows: those of one parent or of some, or single ones. */
+  /** Returns a selective condition, which matches the children of one or several parents, or individual rows. */
   anchor(t: Table): Condition {
     const column = refsOf(t).length > 0 && this.r.chance(0.75) ? this.r.pick(refsOf(t)) :
       this.column(t, 'key', 'key', 'label');
     const many = this.r.chance(0.2);
     return { column, op: many ? 'in' : '=', values: this.values(t, column, many ? undefined : 1) };
   }
-  /** What may leave any share of the rows. */
+  /** Returns a condition that may match any fraction of the rows. */
   filter(t: Table): Condition {
     const r = this.r;
     const column =
@@ -125,12 +128,15 @@ export class Draw {
   filters(t: Table, most = 2): Condition[] {
     return Array.from({ length: this.r.int(most + 1) }, () => this.filter(t));
   }
-  /** Those of a list on a screen. */
+  /** Returns conditions that are typical for a list in a user interface. */
   conditions(t: Table): Condition[] {
     return [...(this.r.chance(0.5) ? [this.anchor(t)] : []), ...this.filters(t)];
   }
 
-  /** No two rows are equal in it, so that there is one right answer. It may begin like an index. */
+  /**
+   * Returns a sort order without ties, so that a query has one correct result. It may start with the columns of an
+   * index.
+   */
   order(t: Table, columns?: Column[]): SortKey[] {
     const r = this.r;
     columns ??= r.chance(0.25) ? r.pick([t.key, ...t.indexes]).slice(r.int(2), r.range(2, 3)) :

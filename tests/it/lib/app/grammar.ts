@@ -1,5 +1,6 @@
-// The kinds of SELECT that applications send, written by hand. Each has one right answer: a LIMIT follows an order in
-// which no two rows are equal. A statement that turns out slow is never added here, its kind is.
+// Templates for the kinds of SELECT that applications write by hand. Each has exactly one correct result, because a
+// LIMIT always follows an order without ties. If a statement turns out to be slow, add its general pattern here, never
+// the statement itself.
 import { Draw, likePattern, numbered, param, type Condition, type SortKey, type Statement } from './draw.js';
 import { categories, columnOf, refTo, type Column, type Relation, type Role, type Table } from './schema.js';
 
@@ -9,7 +10,7 @@ const names = (alias: string, columns: Column[]) => columns.map((c) => `${alias}
 const keysOf = (alias: string, keys: SortKey[]) =>
   keys.map((k) => `${alias}.${k.column.name}${k.desc ? ' DESC' : ''}`).join(', ');
 
-/** A table under an alias, with the pieces of SQL that can be said about it. */
+/** A table with an alias, which generates SQL fragments that refer to it. */
 class From {
   constructor(private readonly d: Draw, readonly table: Table, readonly alias: string) {}
   toString(): string {
@@ -53,7 +54,7 @@ class From {
   conditions(): string[] {
     return this.d.conditions(this.table).map((c) => this.say(c));
   }
-  /** All of the key, equal to that of a row. */
+  /** Returns a condition that selects one existing row by its full key. */
   one(): string {
     const row = this.d.row(this.table);
     return this.table.key.map((c) => `${this.alias}.${c.name} = ${param(c.value(row))}`).join(' AND ');
@@ -83,12 +84,12 @@ function limit(d: Draw): string {
   return d.r.pick([`LIMIT ${n}`, `LIMIT ${n}`, `LIMIT ${n}`, `LIMIT ${param(n)}`, `FETCH FIRST ${n} ROWS ONLY`]);
 }
 const single = (d: Draw, table = d.table()) => new From(d, table, 't');
-/** A parent, its child, and the condition that joins them. */
+/** Returns a parent table, its child table, their join condition, and the child's reference column. */
 function related(d: Draw, x: Relation = d.relation()): [p: From, c: From, on: string, ref: string] {
   const [ref, key] = [`c.${x.ref.name}`, 'p.id'];
   return [new From(d, x.parent, 'p'), new From(d, x.child, 'c'), d.r.pick([`${ref} = ${key}`, `${key} = ${ref}`]), ref];
 }
-/** The rest of a statement that shows one parent, some, or a page of them. */
+/** Returns the clauses after FROM that select one parent, a few parents, or a page of them. */
 const shown = (d: Draw, p: From) =>
   d.r.pick([`WHERE ${p.one()}`, `WHERE ${p.anchor()} ${p.page()}`, `${where(p.filters())} ${p.page()}`]);
 
@@ -314,7 +315,7 @@ const twoTables: Record<string, (d: Draw, p: From, c: From, on: string, ref: str
   },
 };
 
-/** All tables, and the conditions that join them. */
+/** Returns all tables with aliases, and helpers that build the conditions to join them. */
 function whole(d: Draw) {
   const { people, parents, children, details, links } = d.schema;
   const [u, p, c, e, m] = [people, parents, children, details, links].map((t, i) => new From(d, t, 'upcem'[i]));
@@ -380,7 +381,7 @@ const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => str
     SELECT * FROM thread`,
 };
 
-/** Joins that few applications would write, and that are easy to get wrong. For small tables only. */
+/** Unusual joins and subqueries that an executor can easily get wrong. Use them only on small tables. */
 export const oddKinds: Record<string, (d: Draw) => Statement> = {
   'odd join': (d) => {
     const [p, c, on, ref] = related(d);
@@ -409,7 +410,9 @@ export const oddKinds: Record<string, (d: Draw) => Statement> = {
   },
 };
 
-/** Changes that move rows in and out of indexes. `unused` gives the number of a row that the table never had. */
+/**
+ * Returns a write that moves rows into and out of indexes. `unused` returns a row number that the table has never had.
+ */
 export function drawWrite(d: Draw, unused: (t: Table) => number): Statement {
   const [p, c, on] = related(d);
   const t = c.table;

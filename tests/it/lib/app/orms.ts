@@ -1,4 +1,4 @@
-// What Drizzle, Kysely and Prisma make of random requests over a made-up schema. They write the SQL themselves.
+// Builds random requests on a generated schema with Drizzle, Kysely and Prisma, and returns the SQL that they produce.
 import { execFile } from 'node:child_process';
 import { symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -15,15 +15,15 @@ import { likePattern, type Condition, type Draw, type Parameter, type SortKey, t
 import { columnOf, type Column, type Relation, type Schema, type Table, type Value } from './schema.js';
 
 export type Kinds = Record<string, (d: Draw) => Statement | Promise<Statement>>;
-type Loose = any; // the tables are not known when this is compiled
+type Loose = any; // The tables are not known at compile time.
 
-// The names of a relation's two ends.
+// These functions return the field names at the two ends of a relation.
 const toParent = (x: Relation) => x.ref.name.replace(/_id$/, '');
 const toChildren = (x: Relation) => `${x.child.name}_by_${toParent(x)}`;
 const byName = <T>(columns: Column[], value: (c: Column) => T) =>
   Object.fromEntries(columns.map((c) => [c.name, value(c)]));
 
-/** Rows of a table with related rows inside them. */
+/** A request for rows of a table, with their related rows nested inside them. */
 interface Request {
   table: Table;
   columns: Column[];
@@ -193,8 +193,9 @@ function prismaModels(schema: Schema): string {
 }
 
 /**
- * Prisma makes later statements of a request from the answers to earlier ones, so it runs against the PostgreSQL that
- * `connection` names, in which the tables are filled. One of the statements that it sends is taken.
+ * Returns the statement generators for Prisma. Prisma builds later statements of a request from the results of earlier
+ * ones, so it runs against the PostgreSQL instance in `connection`, whose tables must be populated. Each generator
+ * returns the last statement that Prisma sent.
  */
 export async function prismaKinds(schema: Schema, namespace: string, connection: object):
   Promise<{ kinds: Kinds; close(): Promise<void> }> {
@@ -202,7 +203,7 @@ export async function prismaKinds(schema: Schema, namespace: string, connection:
   symlinkSync(installed('prisma', 'node_modules'), join(dir, 'node_modules'));
   writeFileSync(join(dir, 'schema.prisma'), prismaModels(schema));
   await promisify(execFile)('node_modules/.bin/prisma', ['generate'], {
-    cwd: dir, // nothing is downloaded or reported
+    cwd: dir, // The environment below disables downloads and telemetry.
     env: { PATH: process.env.PATH, HOME: dir, PRISMA_SCHEMA_ENGINE_BINARY: '/bin/false', CHECKPOINT_DISABLE: '1' },
   });
   const load = createRequire(join(dir, 'index.js'));
@@ -236,7 +237,8 @@ export async function prismaKinds(schema: Schema, namespace: string, connection:
     ({ select: fields(q), where: all(q.conditions), orderBy: sorted(q.order), take: q.limit });
   const statement = async (kind: string, request: () => Promise<unknown>): Promise<Statement> => {
     sent = [];
-    await request().catch((e) => (sent.length > 0 ? undefined : Promise.reject(e))); // it may have run out of time
+    // Ignore an error after a statement was sent, because it may be a timeout.
+    await request().catch((e) => (sent.length > 0 ? undefined : Promise.reject(e)));
     const { text, values } = sent.at(-1)!;
     return { kind, sql: text, values: values.map((v) => (typeof v === 'bigint' ? Number(v) : v)) };
   };

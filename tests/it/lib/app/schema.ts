@@ -1,6 +1,6 @@
-// The tables of an application that a seed makes up: people, parents, their children, details of these, and links
-// between parents and people. Names, types, skew, NULLs and indexes are drawn. A value is a function of its row's
-// number, so statements can name values that exist without anybody holding the rows.
+// Generates an application schema from a seed: people, parents, their children, details of the children, and links
+// between parents and people. Names, types, skew, NULLs and indexes are random. Each value is a function of its row
+// number, so statements can use existing values without keeping the rows in memory.
 import { Random } from '../random.js';
 
 export type Value = string | number | boolean;
@@ -12,7 +12,7 @@ export interface Column {
   type: string;
   nullable: boolean;
   unique: boolean;
-  to?: Table; // what a ref points at
+  to?: Table; // table that a reference column points to
   value(row: number): Value | null;
 }
 export interface Table {
@@ -22,7 +22,7 @@ export interface Table {
   key: Column[];
   indexes: Column[][];
 }
-/** Rows of `child` point at those of `parent`. */
+/** A one-to-many relation, in which the column `ref` of `child` references `parent`. */
 export interface Relation {
   parent: Table;
   child: Table;
@@ -55,7 +55,7 @@ const words = Array.from({ length: 4096 }, (_, i) => syllables[i & 15] + syllabl
 const YEAR_MS = 365 * 86_400_000;
 const timestamp = (ms: number) => new Date(Date.UTC(2024, 0, 1) + ms).toISOString().replace('T', ' ').slice(0, 23);
 
-/** No two rows have the same one. */
+/** Hashes a row number. For a fixed salt, different rows have different hashes. */
 function hash(salt: number, row: number): number {
   let h = Math.imul(row ^ salt, 0x9e3779b1);
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
@@ -64,7 +64,7 @@ function hash(salt: number, row: number): number {
 }
 const hex = (n: number) => n.toString(16).padStart(8, '0');
 
-/** For each row a number in [0, 1). The greater `skew` is, the more of them are near 0. */
+/** Returns a function that maps each row to a number in [0, 1). A larger `skew` moves more of the numbers toward 0. */
 function fractions(r: Random, skew = 1): (row: number) => number {
   const salt = r.int(2 ** 31);
   return (row) => (hash(salt, row) / 2 ** 32) ** skew;
@@ -92,7 +92,8 @@ function keyColumn(r: Random): Column {
 
 function refColumn(r: Random, to: Table, rows: number, nulls: number, name = `${to.name.slice(0, -1)}_id`): Column {
   const spread = fractions(r, r.pick([1, 1, 2, 4]));
-  const inBursts = r.chance(0.3); // the rows of one parent were written at about the same time
+  // If true, the children of one parent are in nearby rows, as if written at about the same time.
+  const inBursts = r.chance(0.3);
   const target = (row: number) => (inBursts ? (0.98 * row / (rows + 1) + 0.02 * spread(row)) % 1 : spread(row));
   const value = (row: number) => to.key[0].value(Math.floor(target(row) * to.rows));
   return { ...column(r, name, 'ref', to.key[0].type, nulls, value), to };
@@ -126,7 +127,9 @@ export const columnOf = (t: Table, role: Role) => t.columns.find((c) => c.role =
 export const refTo = (t: Table, to: Table) => t.columns.find((c) => c.to === to)!.name;
 export const refsOf = (t: Table) => t.columns.filter((c) => c.role === 'ref');
 
-/** Most of what a careful developer would index, and some of what a hopeful one would. */
+/**
+ * Returns most of the indexes that a careful developer would create, a few less useful ones, and `extra` random ones.
+ */
 function drawIndexes(r: Random, t: Table, extra: number): Column[][] {
   const [time, category, amount] = [columnOf(t, 'time'), columnOf(t, 'category'), columnOf(t, 'amount')];
   const plain = t.columns.filter((c) => c.role !== 'doc' && c.role !== 'body');
@@ -144,8 +147,8 @@ function drawIndexes(r: Random, t: Table, extra: number): Column[][] {
 }
 
 /**
- * `rows` is the size of the largest table. One seed gives the same tables at every size. `odd` is for tests of answers:
- * more NULLs, indexes over any columns, and tables that may be empty.
+ * Generates a schema whose largest table has `rows` rows. A seed produces the same tables at every size. `odd` is for
+ * correctness tests: it adds more NULLs and indexes on arbitrary columns, and allows empty tables.
  */
 export function drawSchema(seed: number, rows: number, odd = false): Schema {
   const r = new Random(seed);
@@ -194,7 +197,10 @@ export const createIndexes = (t: Table) => t.indexes.map((columns, i) =>
   `CREATE ${list(columns) === columnOf(t, 'label').name ? 'UNIQUE ' : ''}INDEX ${t.name}_${i} ON ${t.name} ` +
   `(${list(columns)})`);
 
-/** `live` has the children that are not gone, `summary` the parents with figures of their children. */
+/**
+ * Returns the statements that create two views: `live` contains the children that are not soft-deleted, and `summary`
+ * contains the parents with aggregates of their children.
+ */
 export function createViews({ parents, children }: Schema): string[] {
   const own = `FROM ${children.name} c WHERE c.${refTo(children, parents)} = p.id`;
   return [
@@ -204,7 +210,7 @@ export function createViews({ parents, children }: Schema): string[] {
   ].map((view) => `CREATE VIEW ${view.replace(' ', ' WITH (security_invoker = true) ')}`);
 }
 
-/** Rows `from` to `to` - 1 in the text format of COPY. */
+/** Returns rows `from` to `to` - 1 in the text format of COPY. */
 export function copyText(t: Table, from: number, to: number): string {
   let text = '';
   for (let row = from; row < to; row++) {

@@ -1,5 +1,5 @@
-// A made-up schema on both servers, reached by PostgreSQL's protocol: loading it, comparing answers, and counting the
-// rows that each side looks at.
+// Loads a generated schema into KalamDB and PostgreSQL over the PostgreSQL protocol, compares their results, and counts
+// the rows that each server reads.
 import { ask, type Answer, type Pair } from '../pgbeside.js';
 import type { Random } from '../random.js';
 import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
@@ -17,7 +17,10 @@ export async function copy(wire: Wire, t: Table, text: string): Promise<void> {
   }
 }
 
-/** Into the namespace that the connections are in. `typeOf` is USER or SHARED; `more` are other servers of ours. */
+/**
+ * Creates and populates the tables in the connections' current namespace. `typeOf` returns USER or SHARED, and `more`
+ * are connections to additional KalamDB servers.
+ */
 export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Table) => string, ...more: Wire[]):
   Promise<void> {
   for (const t of schema.tables) {
@@ -38,7 +41,10 @@ export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Ta
   }
 }
 
-/** Lets the role `reader` see what one person is linked to, and rows that are not gone. All tables are SHARED. */
+/**
+ * Creates policies that restrict the role `reader` to the rows that are linked to one person, and to details that are
+ * not soft-deleted. All tables must be SHARED.
+ */
 export async function protect({ here, there }: Pair, schema: Schema, namespace: string, r: Random, ...more: Wire[]):
   Promise<void> {
   const { people, parents, children, details, links } = schema;
@@ -62,7 +68,8 @@ export async function protect({ here, there }: Pair, schema: Schema, namespace: 
 export const answer = (wire: Wire, s: Statement, literals: boolean) =>
   ask(wire, literals ? { sql: withLiterals(s), simple: true } : { sql: s.sql, values: s.values.map(asText) });
 
-// docs/differences.md: decimals have other scales, and JSON other blanks and another order of members.
+// Normalizes a value for comparison. Decimals differ in scale, and JSON differs in whitespace and key order; see
+// docs/differences.md.
 function canonical(value: Buffer | null, oid: number): unknown {
   const sortKeys = (_: string, v: unknown) => (v === null || typeof v !== 'object' || Array.isArray(v) ? v :
     Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1))));
@@ -76,7 +83,7 @@ function isSorted(sql: string): boolean {
   return outer === sql ? /order by/i.test(sql) : isSorted(outer);
 }
 
-/** How the answers differ; undefined when they do not. */
+/** Returns a description of the first difference between the results, or undefined if they match. */
 export function difference(sql: string, ours: Answer, theirs: Answer): string | undefined {
   if (ours.error || theirs.error) {
     const told = (a: Answer) => (a.error ? `${a.error.C} ${a.error.M}` : `${a.rows.length} rows`);
@@ -96,7 +103,7 @@ export function difference(sql: string, ours: Answer, theirs: Answer): string | 
 }
 
 export interface Work {
-  rows: number; // looked at
+  rows: number; // number of rows that the server read
   plan: string[];
 }
 
@@ -110,7 +117,10 @@ async function ourWork(wire: Wire, s: Statement, literals: boolean): Promise<Wor
   return { plan, rows: Number(/^\s*Rows read: (\d+)/m.exec(plan.join('\n'))?.[1] ?? Infinity) };
 }
 
-/** Rows of scans and entries of indexes, by the counters of the transaction: a plan rounds them for each loop. */
+/**
+ * Counts the table rows and index entries that PostgreSQL reads. It uses the transaction's statistics counters, because
+ * EXPLAIN reports rounded averages per loop.
+ */
 async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
   const counted = async () => Number(await wire.value('SELECT sum(pg_stat_get_xact_tuples_returned(oid)) ' +
     'FROM pg_class WHERE relnamespace = current_schema()::regnamespace'));
@@ -125,4 +135,5 @@ async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<W
 export const work = ({ here, there }: Pair, s: Statement, literals: boolean) =>
   Promise.all([ourWork(here, s, literals), theirWork(there, s, literals)]);
 
+/** Returns true if KalamDB read far more rows than PostgreSQL. */
 export const isCliff = (ours: Work, theirs: Work) => ours.rows > 4 * theirs.rows + 1000;
