@@ -1,7 +1,7 @@
-// Reads sqllogictest files: text in, the records that are to run out. README.md says what the format is.
+// Parses a sqllogictest file into the steps to run. README.md describes the format.
 //
-// Everything that does not depend on a server happens here: loops are written out, skipif and onlyif decided, `mode
-// skip` and `halt` obeyed. What is not understood is an error with its line, never skipped.
+// The parser does everything that does not need a server: it expands loops, evaluates skipif and onlyif, and applies
+// `mode skip` and `halt`. Unrecognized input is never skipped; it throws a FormatError with the line number.
 
 export type Sort = 'nosort' | 'rowsort' | 'valuesort';
 
@@ -21,7 +21,7 @@ export interface Query {
   types: string;
   sort: Sort;
   label?: string;
-  expected?: string[]; // absent: only the label is compared
+  expected?: string[]; // lines of the expected result; if absent, the result is only compared by label
 }
 export interface Caller {
   kind: 'user';
@@ -47,8 +47,8 @@ export class FormatError extends Error {
   }
 }
 
-// `loop x 0 3` … `endloop` and `foreach x a b` … `endloop`, nested too: ${x} in the lines between takes each value in
-// turn.
+// Expands `loop x 0 3` ... `endloop` and `foreach x a b` ... `endloop`, which may be nested. The body is repeated once
+// for each value, with ${x} replaced by that value.
 function writeOut(lines: Line[]): Line[] {
   const out: Line[] = [];
   for (let i = 0; i < lines.length; i++) {
@@ -91,8 +91,9 @@ function writeOut(lines: Line[]): Line[] {
   return out;
 }
 
-// The text of an expected error: a regular expression after `statement error`, or lines after ---- of which the error
-// must hold the text (`<REGEX>:` starts an expression there).
+// Builds the matcher for an expected error. The expectation is either a regular expression after `statement error`, or
+// the lines after ----, which the error must contain. Those lines are a regular expression if they start with
+// `<REGEX>:`. Returns an empty object if any error is acceptable.
 function errorTest(pattern: string, below: string[] | undefined, at: number): Pick<Statement, 'error' | 'errorText'> {
   const text = pattern !== '' ? pattern : (below ?? []).join('\n').trim();
   if (text === '') {
@@ -116,7 +117,7 @@ class Reader {
   next(): Line | undefined {
     return this.lines[this.i++];
   }
-  // Statement and what stands below ----; the empty line that ends the record is taken too.
+  // Reads the SQL of a record and the lines after its ----, if any. Also consumes the empty line that ends the record.
   block(): { sql: string; below?: string[] } {
     const sql: string[] = [];
     let below: string[] | undefined;
@@ -176,7 +177,8 @@ function query(line: Line, words: string[], reader: Reader): Query | Statement {
   return { kind: 'query', line: line.at, sql, types, sort: sort as Sort, label, expected: below };
 }
 
-// The steps of a file for an engine that answers to these names.
+// Parses a file and returns the steps to run. `names` lists the names by which skipif and onlyif refer to the engine
+// under test. Throws a FormatError if the file is invalid.
 export function parse(text: string, names: readonly string[]): Step[] {
   const lines = text
     .replace(/^\uFEFF/, '')
@@ -185,8 +187,8 @@ export function parse(text: string, names: readonly string[]): Step[] {
   const reader = new Reader(writeOut(lines));
   const known = new Set(names.map((n) => n.toLowerCase()));
   const steps: Step[] = [];
-  let wanted = true; // by skipif and onlyif, for the next record
-  let skipping = false; // by `mode skip`
+  let wanted = true; // false if skipif or onlyif excludes the next record
+  let skipping = false; // true between `mode skip` and `mode unskip`
   for (let line = reader.next(); line !== undefined; line = reader.next()) {
     const trimmed = line.text.trim();
     if (trimmed === '' || trimmed.startsWith('#')) {
@@ -232,12 +234,12 @@ export function parse(text: string, names: readonly string[]): Step[] {
         }
         skipping = words[1] === 'skip';
         break;
-      case 'hash-threshold': // says when results were written as hashes; what stands in the file tells it as well
+      case 'hash-threshold': // Only validated, because a hashed result is recognized by its format.
         if (!/^\d+$/.test(words[1] ?? '')) {
           throw new FormatError(line.at, trimmed);
         }
         break;
-      case 'connection': // a request has no session that could differ from another one
+      case 'connection': // Ignored, because HTTP requests have no session state.
         break;
       default:
         throw new FormatError(line.at, `unknown: ${trimmed}`);

@@ -1,9 +1,9 @@
-// Writes public/*.test: random statements from fixed seeds, with the answers of sqlite3.
+// Generates files in public/: random statements from fixed seeds, with expected results computed by sqlite3.
 //
 //   tsx tests/sql/generate.ts
 //
-// Only what SQLite and PostgreSQL answer alike is generated: no division by zero, no numbers beyond 32 bits, no
-// comparison of a text with a number.
+// It generates only statements for which SQLite and PostgreSQL return the same result. There is no division by zero, no
+// number that exceeds 32 bits, and no comparison of a string with a number.
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,10 +16,10 @@ const between = '\x1f';
 
 interface Entry {
   sql: string;
-  types?: string; // of a query
+  types?: string; // column type letters of a query; absent for other statements
   sort?: string;
   label?: string;
-  before?: string; // directives above the record
+  before?: string; // directives to write above the record
 }
 
 class Script {
@@ -45,7 +45,8 @@ class Script {
       if (e.types === undefined) {
         return `${head}statement ok\n${e.sql}\n`;
       }
-      const answer = e.before?.includes('onlyif mysql') ? answers[i + 1] : answers[i]; // the variant that follows
+      // sqlite3 does not run a MySQL-only query, so use the output of the portable variant that follows it.
+      const answer = e.before?.includes('onlyif mysql') ? answers[i + 1] : answers[i];
       const rows = answer.split('\n').slice(0, -1).map((l) => l.split(between).map((v, k) => value(v, e.types![k])));
       const values = e.sort === 'rowsort' ? rows.sort(byValues).flat() :
         e.sort === 'valuesort' ? rows.flat().sort() :
@@ -76,7 +77,7 @@ function byValues(a: string[], b: string[]): number {
 }
 const times = <T>(n: number, f: (i: number) => T): T[] => Array.from({ length: n }, (_, i) => f(i));
 
-// One table of five small numbers with holes in them; results of expressions, subqueries and CASE over it.
+// Generates expressions, subqueries and CASE expressions over one table of five integer columns that contain NULLs.
 function expressions(random: Random): void {
   const script = new Script('Expressions, CASE and correlated subqueries over one table');
   const columns = ['a', 'b', 'c', 'd', 'e'];
@@ -131,7 +132,7 @@ function expressions(random: Random): void {
   script.write('expressions.test');
 }
 
-// Three tables of words and numbers: joins of all kinds, IN, EXISTS, set operations.
+// Generates joins, IN, EXISTS and set operations over three tables with integer and string columns.
 function joins(random: Random): void {
   const script = new Script('Joins, subqueries and set operations over three tables');
   for (let t = 1; t <= 3; t++) {
@@ -189,8 +190,8 @@ function joins(random: Random): void {
   script.write('joins.test');
 }
 
-// Long-winded arithmetic over three tables of three rows, aliases and casts in odd places, with variants for other
-// engines.
+// Generates verbose arithmetic over three tables of three rows each, with redundant signs, aliases and casts. Some
+// records are variants for other database engines, which the runner must skip.
 function wordy(random: Random): void {
   const script = new Script('Signs, parentheses, aliases, casts and aggregates, at length');
   const rows = [
@@ -265,7 +266,7 @@ function wordy(random: Random): void {
   script.write('wordy.test');
 }
 
-// GROUP BY, HAVING, DISTINCT and aggregates of numbers, reals and words.
+// Generates queries with GROUP BY, HAVING, DISTINCT and aggregates over integers, floating-point numbers and strings.
 function grouping(random: Random): void {
   const script = new Script('Aggregates, groups, DISTINCT, HAVING, LIMIT');
   script.statement(
@@ -321,7 +322,8 @@ function grouping(random: Random): void {
   script.write('grouping.test');
 }
 
-// The same rows in tables with different indexes: every query has the same answer on each.
+// Generates tables that have the same rows but different indexes. Each query must return the same result on all of
+// them.
 function indexes(random: Random): void {
   const script = new Script('The same queries over tables with different indexes');
   const definition =

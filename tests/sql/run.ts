@@ -16,7 +16,7 @@ import { selfTests } from './selftest.js';
 import { Mover, tiers, type Tier } from './tiers.js';
 import { compare } from './values.js';
 
-// What runs the statements of a file.
+// The server, or a mock of it, that executes the steps of a file.
 export interface Target {
   sql(text: string): Promise<Reply>;
   become(user: string, role: string): Promise<void>;
@@ -60,6 +60,7 @@ class ServerTarget implements Target {
   }
 }
 
+/** Checks the response to a statement record. Returns a description of the mismatch, or undefined if there is none. */
 function judge(record: Statement, reply: Reply): string | undefined {
   const error = reply.status === 'error' ? `${reply.error!.code}: ${reply.error!.message}` : undefined;
   if (record.expect === 'error') {
@@ -84,6 +85,9 @@ function judge(record: Statement, reply: Reply): string | undefined {
   return undefined;
 }
 
+/**
+ * Runs the steps on the target and returns the number of passed records and the failures. Continues after a failure.
+ */
 export async function runSteps(steps: Step[], target: Target): Promise<Outcome> {
   const outcome: Outcome = { passed: 0, failures: [] };
   const labels = new Map<string, { line: number; hash: string }>();
@@ -129,6 +133,7 @@ const usual: Way[] = [
   { executor: 'duckdb', tier: 'hot' },
   { executor: 'auto', tier: 'mixed' },
 ];
+/** Returns the combinations of executor and tier that KL_SQL_EXECUTORS and KL_SQL_TIERS select, or the defaults. */
 function waysAsked(): Way[] {
   const { KL_SQL_EXECUTORS: executors, KL_SQL_TIERS: asked } = process.env;
   if (executors === undefined && asked === undefined) {
@@ -146,7 +151,7 @@ function waysAsked(): Way[] {
 }
 
 async function runFile(file: string, way: Way, random: Random): Promise<Outcome> {
-  // A name for this server, for the grammar and meaning it follows, and for the way it runs.
+  // The names for skipif and onlyif: the server, the SQL dialect that it follows, the executor and the tier.
   const steps =
     parse(readFileSync(file, 'utf8'), ['kalamdb', 'postgresql', `kalamdb-${way.executor}`, `kalamdb-${way.tier}`]);
   const server = await Server.start({ config: { 'execution.executor': way.executor } });

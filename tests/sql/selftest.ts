@@ -1,4 +1,4 @@
-// Tests of the runner: that it reads the format, and above all that it fails what is wrong.
+// Tests the sqllogictest runner itself: it must parse the format and, most importantly, report every wrong result.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import type { Column, DataType, Reply } from '../it/lib/http.js';
@@ -9,7 +9,7 @@ import { hash, integer, real } from './values.js';
 
 const names = ['kalamdb', 'postgresql', 'kalamdb-auto'];
 
-// A server that answers every statement alike.
+// Builds a successful response with one result that has the given column types and rows.
 function rows(types: DataType[], values: unknown[][], columns?: string[]): Reply {
   const schema: Column[] = types.map((t, i) => ({ name: columns?.[i] ?? `c${i}`, data_type: t, index: i }));
   const result = { schema, rows: values, row_count: values.length, as_user: 'root' };
@@ -29,6 +29,9 @@ function failure(message: string, http = 400): Reply {
     error: { code: 'SQL_EXECUTION_ERROR', sqlstate: 'XX000', message }
   };
 }
+/**
+ * Returns a target that records its calls in `seen` and returns the given responses in order, repeating the last one.
+ */
 function answering(...replies: Reply[]): Target & { seen: string[] } {
   const seen: string[] = [];
   return {
@@ -52,6 +55,7 @@ async function good(text: string, ...replies: Reply[]): Promise<void> {
 async function bad(text: string, ...replies: Reply[]): Promise<void> {
   assert.equal((await run(text, ...replies)).failures.length, 1, `must fail:\n${text}`);
 }
+/** Runs a file on a mock target and returns the statements and directives that were executed. */
 async function sees(text: string): Promise<string[]> {
   const target = answering(counted(0));
   await runSteps(parse(text, names), target);
@@ -104,7 +108,8 @@ const tests: Record<string, () => Promise<void> | void> = {
     await bad('query IT rowsort\nX\n----\n1 a\n1 b\n2 c\n', abc);
     await good('query IT valuesort\nX\n----\n1\n1\n2\na\nb\nc\n', abc);
     await bad('query IT valuesort\nX\n----\n1\n2\n2\na\nb\nc\n', abc);
-    await good('query I rowsort\nX\n----\n-5\n10\n9\n', rows(['Int'], [[9], [10], [-5]])); // by bytes, not by value
+    // byte order, not numeric order
+    await good('query I rowsort\nX\n----\n-5\n10\n9\n', rows(['Int'], [[9], [10], [-5]]));
     await good(
       `query I rowsort\nX\n----\n3 values hashing to ${md5('-5\n10\n9\n')}\n`, rows(['Int'], [[9], [10], [-5]]));
   },

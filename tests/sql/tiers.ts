@@ -1,8 +1,9 @@
-// Moves rows to cold storage while a file runs. What the file says must hold all the same.
+// Archives rows to cold storage while a test file runs. The file's expected results must hold wherever the rows are
+// stored. After each statement that writes, the tier determines what happens:
 //
-//   hot     no row moves
-//   cold    after each statement that writes, every row of every USER and SHARED table has moved
-//   mixed   a random choice of the tables is flushed then, and now and then one is compacted
+//   hot     no rows are archived
+//   cold    all USER and SHARED tables are flushed
+//   mixed   a random subset of the tables is flushed, and occasionally one of them is compacted
 import { compactAll, flushAll } from '../it/lib/cold.js';
 import type { Client } from '../it/lib/http.js';
 import type { Random } from '../it/lib/random.js';

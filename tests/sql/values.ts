@@ -1,4 +1,4 @@
-// Values of results as sqllogictest files write them, and how they compare with what a file expects.
+// Formats result values as they are written in sqllogictest files, and compares them with the expected results.
 import { createHash } from 'node:crypto';
 import type { Column, DataType, Result } from '../it/lib/http.js';
 import type { Query, Sort } from './format.js';
@@ -21,7 +21,7 @@ function timestamp(value: string | number): string {
   return `${date(Number(days))} ${time(us)}`;
 }
 
-// C's "%.3f": exact ties, which are the odd multiples of 1/16, go to the even digit.
+// Formats a number like "%.3f" in C. Exact ties, which are the odd multiples of 1/16, are rounded to the even digit.
 export function real(x: number): string {
   if (!Number.isFinite(x)) {
     return String(x);
@@ -36,8 +36,8 @@ export function real(x: number): string {
   return x.toFixed(3);
 }
 
-// What the format does with a number in an I column: it is cut to an integer; a text counts as the integer it starts
-// with, or 0.
+// Converts a value for an I column. A number is truncated to an integer. Any other string is converted to the integer
+// that it starts with, or to 0.
 export function integer(text: string): string {
   const digits = /^\s*([+-]?)0*(\d*)(\.\d*)?([eE][+-]?\d+)?/.exec(text)!;
   if (digits[4] !== undefined && Number.isFinite(Number(text))) {
@@ -78,7 +78,7 @@ export function cell(value: unknown, letter: string, type: DataType): string {
   return text(value, type) || '(empty)';
 }
 
-// Every byte that is not printable ASCII is an @ in hashes, and may be in values.
+// Replaces every byte that is not printable ASCII with @. Hashes always use this form, and expected values may use it.
 function masked(s: string): string {
   return [...Buffer.from(s)].map((b) => (b < 32 || b > 126 ? '@' : String.fromCharCode(b))).join('');
 }
@@ -112,13 +112,14 @@ function sorted(rows: string[][], sort: Sort): string[][] {
   return sort === 'valuesort' ? rows.flat().sort(byBytes).map((v) => [v]) : rows;
 }
 
-// The md5 of the values, each followed by a newline.
+// Returns the MD5 hash of the values, each followed by a newline.
 export function hash(values: string[]): string {
   return createHash('md5').update(values.map((v) => `${masked(v)}\n`).join('')).digest('hex');
 }
 
-// Expected lines as rows: a value a line, or a row a line with tabs or blanks between the values. Undefined when the
-// lines are neither; several readings when blanks could be part of values.
+// Returns every way to split the expected lines into rows. The lines can hold one value each, or one row each with tabs
+// or spaces between the values. There can be several results, because spaces may also be part of a value. The array is
+// empty if no format fits.
 function readings(lines: string[], columns: number, rows: number): string[][][] {
   const out: string[][][] = [];
   if (lines.length === rows && columns > 1) {
@@ -153,22 +154,23 @@ function matches(query: Query, actual: string[][], types: DataType[]): boolean {
       return true;
     }
   }
-  // a row a line, with blanks in its values
+  // Finally, compare whole lines, for the case of one row per line with values that contain spaces.
   const given = query.sort === 'rowsort' ? [...lines].sort(byBytes) : lines;
   const joined = query.sort === 'rowsort' ? rows.map((r) => r.join(' ')).sort(byBytes) : rows.map((r) => r.join(' '));
   return types.length > 1 && given.length === joined.length &&
     given.every((l, i) => l === joined[i] || l === masked(joined[i]));
 }
 
-// Columns that every table has beside those it was made with; a file that was not written for this server does not
-// expect them of *.
+// The columns that the server adds to every table. Test files that were written for other databases do not expect them
+// in the result of SELECT *.
 const systemColumns = new Set(['_seq', '_deleted']);
 
 function excerpt(lines: string[]): string {
   return lines.length <= 60 ? lines.join('\n') : `${lines.slice(0, 60).join('\n')}\n… ${lines.length - 60} more lines`;
 }
 
-// What is wrong with a query's result; labels holds the hashes of earlier results.
+// Compares a query's result with the expected one. Returns a description of the mismatch, or undefined if there is
+// none. `labels` maps each label to the hash of its first result, and is updated by this function.
 export function compare(query: Query, result: Result, labels: Map<string, {
   line: number;
   hash: string
