@@ -1,7 +1,7 @@
-/* A listening TCP socket at 127.0.0.1 for a server that a test plays itself.
+/* Opens a listening TCP socket on 127.0.0.1 for a fake server inside a test.
  *
- * Its port lies below the range from which the kernel takes the ports of clients: a client that tries to
- * reach a port of that range while nobody listens there can end up connected to itself. */
+ * The port is chosen below the kernel's ephemeral port range. A client that connects to an unused port in that range
+ * can end up connected to itself. */
 #ifndef KL_TEST_LISTENER_H
 #define KL_TEST_LISTENER_H
 
@@ -13,6 +13,8 @@
 #define LISTENER_FIRST_PORT 10000
 #define LISTENER_PORTS 20000
 
+/* Listens on a free port and stores the port in *ret_port. Returns the socket, which the caller must close. Aborts if
+ * no port is free. */
 static inline int listener_open(int *ret_port) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     unsigned start = (unsigned)getpid() * 7;

@@ -1,4 +1,5 @@
-/* Tests wait for conditions, not for times. WAIT_FOR looks again and again, and fails after half a minute. */
+/* Lets tests wait for a condition instead of sleeping for a fixed time. WAIT_FOR polls the condition, and fails the
+ * test after 30 seconds. */
 #ifndef KL_TESTS_WAIT_H
 #define KL_TESTS_WAIT_H
 
@@ -13,7 +14,7 @@
             if (kl_clock_mono_ms() > wait_end_ms_) {                                                                   \
                 fail_msg("%s:%d: never came true: %s", __FILE__, __LINE__, #condition);                                \
             }                                                                                                          \
-            usleep(500); /* between two looks */                                                                       \
+            usleep(500); /* polling interval */                                                                        \
         }                                                                                                              \
     } while (0)
 

@@ -1,4 +1,4 @@
-/* What the tests of auth share: a store in a fresh folder and a clock that the test moves. */
+/* Shared fixture of the auth tests: a store in a new temporary directory, and a fake clock that the test advances. */
 #ifndef KL_TEST_AUTH_HELPER_H
 #define KL_TEST_AUTH_HELPER_H
 
@@ -31,24 +31,30 @@ static struct world world;
         }                                                                                                              \
     } while (0)
 
+/* Returns the fake wall clock time in microseconds. */
 static inline int64_t fake_wall(void *ctx) { return ((struct world *)ctx)->now_us; }
+/* Returns the fake monotonic time in nanoseconds. */
 static inline int64_t fake_mono(void *ctx) { return ((struct world *)ctx)->now_us * 1000; }
 
+/* Opens the store at world.path and creates the fixture's batch. */
 static inline void world_open(void) {
     OK(kl_store_open(&(struct kl_store_options){.path = world.path}, &world.store, &world.err));
     world.batch = kl_batch_new(world.store);
 }
 
+/* Frees the fixture's batch and closes the store. The files stay on disk. */
 static inline void world_close(void) {
     kl_batch_free(world.batch);
     kl_store_close(world.store);
 }
 
+/* Commits the fixture's batch without syncing, and clears the batch. */
 static inline void commit(void) {
     OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
 }
 
+/* Sets up a test: installs the fake clock and opens a store in a new temporary directory. Returns 0. */
 static inline int world_setup(void **state) {
     static struct kl_clock_ops ops;
     (void)state;
@@ -63,6 +69,7 @@ static inline int world_setup(void **state) {
     return 0;
 }
 
+/* Tears down a test: closes and deletes the store, and restores the real clock. Returns 0. */
 static inline int world_teardown(void **state) {
     char command[600];
     (void)state;
@@ -74,6 +81,7 @@ static inline int world_teardown(void **state) {
     return 0;
 }
 
+/* Commits the record of a password user with the given role, token epoch and deletion time (0 if not deleted). */
 static inline void put_user(const char *id, enum kl_role role, uint32_t epoch, int64_t deleted_us) {
     struct kl_user u = {.id = kl_slice_str(id),
         .role = role,

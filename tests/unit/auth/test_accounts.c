@@ -1,7 +1,8 @@
-/* Claims, the index of e-mail addresses in a store that is older than it, and what becomes of the tokens of mails. */
+/* Tests user claims, building the email index in a store that predates the index, and the lifetime of email tokens. */
 #include "base/format.h"
 #include "helper.h"
 
+/* Checks the JSON claims of a user, and that comparing claims ignores per-token claims such as exp, iat and jti. */
 static void claims(void **state) {
     struct kl_slice json;
     struct kl_user u = {.id = KL_S("a\"b"), .role = KL_ROLE_USER, .auth_type = KL_AUTH_ANONYMOUS};
@@ -23,6 +24,7 @@ static enum kl_rc find(const char *email, struct kl_user *ret) {
     return kl_user_by_email(world.store, NULL, kl_slice_str(email), &world.arena, ret, &world.err);
 }
 
+/* Checks that the email index is built once for an existing store, and omits deleted and OAuth users. */
 static void older_store(void **state) {
     const struct kl_user users[] = {{.id = KL_S("ann"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("Ann@x.org")},
         {.id = KL_S("gone"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("ann@x.org"), .deleted_us = 1},
@@ -42,7 +44,7 @@ static void older_store(void **state) {
     OK(kl_emails_fill(world.store, world.batch, &n, &world.err));
     assert_int_equal(n, 0);
 
-    u.auth_type = KL_AUTH_OAUTH; /* an entry counts only while the record agrees */
+    u.auth_type = KL_AUTH_OAUTH; /* an index entry is ignored if the user record no longer matches it */
     kl_user_put(world.batch, &u);
     commit();
     assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
@@ -73,10 +75,11 @@ static void sweep(void **state) {
     commit();
     assert_true(holds(expired) && holds(erased) && !holds(nobodys));
     world.now_us += 200 * KL_US_PER_SEC;
-    struct kl_slice replaced = put_token("e@x.org", "e", 100); /* in the batch of the sweep */
+    /* replaces an expired token in the same batch as the sweep */
+    struct kl_slice replaced = put_token("e@x.org", "e", 100);
     OK(kl_mail_tokens_sweep(world.store, world.batch, &(struct kl_user){.id = KL_S("b")}, &world.err));
     commit();
-    world.now_us -= 200 * KL_US_PER_SEC; /* what is still there holds again */
+    world.now_us -= 200 * KL_US_PER_SEC; /* turn the clock back, so that only tokens that were deleted are invalid */
     assert_true(holds(stays) && holds(replaced));
     assert_false(holds(expired) || holds(erased));
 }

@@ -1,4 +1,4 @@
-/* Wrong passwords: who is slowed, who is not, for how long. */
+/* Tests the throttling of failed logins: which clients and accounts are delayed, and for how long. */
 #include "helper.h"
 
 #include <stdio.h>
@@ -8,6 +8,7 @@
 #define THERE KL_S("there")
 #define ANN KL_S("ann")
 
+/* Checks that five failures delay only that combination of address and account, and that a success clears the delay. */
 static void only_who_guesses_waits(void **state) {
     struct kl_guesses *g = kl_guesses_new();
     for (int i = 0; i < 5; i++) {
@@ -18,7 +19,7 @@ static void only_who_guesses_waits(void **state) {
     assert_int_equal(kl_guesses_wait(g, THERE, ANN, SECOND), 0);
     assert_int_equal(kl_guesses_wait(g, HERE, KL_S("bob"), SECOND), 0);
     assert_int_equal(kl_guesses_wait(g, HERE, ANN, 21 * SECOND), 0);
-    kl_guesses_wrong(g, HERE, ANN, 21 * SECOND); /* one in twenty seconds from now on */
+    kl_guesses_wrong(g, HERE, ANN, 21 * SECOND); /* from now on, one attempt is allowed every 20 seconds */
     assert_int_equal(kl_guesses_wait(g, HERE, ANN, 21 * SECOND), 20);
     kl_guesses_right(g, HERE, ANN);
     assert_int_equal(kl_guesses_wait(g, HERE, ANN, 21 * SECOND), 0);
@@ -39,7 +40,7 @@ static void many_accounts_from_one_address(void **state) {
     kl_guesses_free(g);
 }
 
-/* A login is not forgotten because a stranger makes up names. */
+/* Checks that a flood of failed logins with made-up user names does not evict the record of a successful login. */
 static void known_ones_stay(void **state) {
     struct kl_guesses *g = kl_guesses_new();
     char name[16];

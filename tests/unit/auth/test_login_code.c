@@ -1,4 +1,4 @@
-/* Codes for one login: once, within a minute, and no other. */
+/* Tests login codes: a code is valid for a single login within one minute, and no other string is accepted. */
 #include "helper.h"
 
 #define SECOND 1000000000LL
@@ -17,7 +17,7 @@ static void one_login_within_a_minute(void **state) {
     assert_true(take(first, 2 * SECOND));
     assert_false(take(first, 2 * SECOND));
     assert_false(take(second, 61 * SECOND));
-    assert_false(take(second, 2 * SECOND)); /* gone, whatever the clock says */
+    assert_false(take(second, 2 * SECOND)); /* an expired code stays invalid even if the clock steps back */
     kl_login_codes_free(codes);
 }
 
@@ -28,14 +28,14 @@ static void nothing_else_is_a_code(void **state) {
     code[KL_LOGIN_CODE_BYTES - 1] ^= 1;
     assert_false(take(code, SECOND));
     assert_false(take("", SECOND));
-    assert_false(kl_login_code_use(codes, kl_slice(zeros, sizeof zeros), -SECOND)); /* what a free place holds */
+    assert_false(kl_login_code_use(codes, kl_slice(zeros, sizeof zeros), -SECOND)); /* the contents of an unused slot */
     code[KL_LOGIN_CODE_BYTES - 1] ^= 1;
     assert_false(kl_login_code_use(codes, kl_slice(code, KL_LOGIN_CODE_BYTES - 1), SECOND));
     assert_true(take(code, SECOND));
     kl_login_codes_free(codes);
 }
 
-/* Whoever asks for many makes the oldest ones end early; memory stays. */
+/* Checks that at most eight codes are valid at a time: creating more evicts the oldest, so memory is bounded. */
 static void few_are_open(void **state) {
     char code[20][KL_LOGIN_CODE_BYTES + 1];
     int good = 0;

@@ -1,4 +1,4 @@
-/* Logins that have not ended: what is kept of them, and when it goes. */
+/* Tests the records of active login sessions: their contents, and when they are deleted. */
 #include "auth/agent.h"
 #include "helper.h"
 
@@ -73,6 +73,7 @@ static void of_one_user_or_all(void **state) {
     kl_tokens_free(tokens);
 }
 
+/* Checks that the sweep persists the time of a session's last use, so that the time survives a restart. */
 static void uses_are_kept_by_the_sweep(void **state) {
     open_tokens();
     put_user("ann", KL_ROLE_USER, 0, 0);
@@ -92,6 +93,7 @@ static void uses_are_kept_by_the_sweep(void **state) {
     kl_tokens_free(tokens);
 }
 
+/* Checks that revoked, outdated and expired sessions are not listed, and that the sweep deletes their records. */
 static void what_has_ended_is_hidden_and_swept(void **state) {
     open_tokens();
     put_user("ann", KL_ROLE_USER, 0, 0);
@@ -100,18 +102,19 @@ static void what_has_ended_is_hidden_and_swept(void **state) {
     kl_tokens_revoke(tokens, world.batch, &c);
     commit();
     assert_int_equal(seen("ann"), 1);
-    put_user("ann", KL_ROLE_USER, 1, 0); /* a new password */
+    put_user("ann", KL_ROLE_USER, 1, 0); /* a password change increments the token epoch */
     assert_int_equal(seen("ann"), 0);
     log_in("ann", 1);
     assert_int_equal(records_after_a_sweep(), 1);
-    world.now_us += 7 * 3600 * SECOND; /* so long a refresh token lives */
+    world.now_us += 7 * 3600 * SECOND; /* the lifetime of a refresh token */
     assert_int_equal(seen("ann"), 0);
-    assert_int_equal(records_after_a_sweep(), 1); /* clocks differ */
+    assert_int_equal(records_after_a_sweep(), 1); /* the record is kept a little longer to allow for clock skew */
     world.now_us += 200 * SECOND;
     assert_int_equal(records_after_a_sweep(), 0);
     kl_tokens_free(tokens);
 }
 
+/* Checks that the sweep persists the last use of an agent token, and deletes the token a week after it expires. */
 static void tokens_of_agents_are_swept_too(void **state) {
     struct kl_agent_token t = {.agent = {.name = "a", .scopes = KL_AGENT_READ}, .user = KL_S("ann")}, now;
     struct kl_session s = {0};

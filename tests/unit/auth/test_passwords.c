@@ -1,4 +1,4 @@
-/* Passwords: policy, hashing, and what verification must refuse. */
+/* Tests the password policy, password hashing, and the inputs that verification must reject. */
 #include "helper.h"
 #include "base/format.h"
 
@@ -11,6 +11,7 @@ static void check(const struct kl_password_policy *p, const char *password, cons
     }
 }
 
+/* Checks the policy's rules on length, common passwords and complexity, and the error message of each. */
 static void policy(void **state) {
     struct kl_password_policy p = {.min_len = 8, .max_len = 1024, .bcrypt_cost = 4};
     char p72[73], p73[74];
@@ -43,6 +44,7 @@ static void policy(void **state) {
     check(&p, "SecureKey123!", NULL);
 }
 
+/* Checks that a hash verifies only the exact password, and that hashing rejects invalid passwords and costs. */
 static void hash_and_verify(void **state) {
     char hash[KL_PASSWORD_HASH_MAX], other[KL_PASSWORD_HASH_MAX];
     char p72[72], p71[72];
@@ -52,7 +54,7 @@ static void hash_and_verify(void **state) {
     OK(kl_password_hash(4, KL_S("SecureKey123!"), hash, &world.err));
     OK(kl_password_hash(4, KL_S("SecureKey123!"), other, &world.err));
     assert_int_equal(strncmp(hash, "$2b$04$", 7), 0);
-    assert_string_not_equal(hash, other); /* salted */
+    assert_string_not_equal(hash, other); /* each hash has its own salt */
     struct kl_slice h = kl_slice_str(hash);
     assert_true(kl_password_verify(h, KL_S("SecureKey123!"), 4));
     assert_true(kl_password_verify(kl_slice_str(other), KL_S("SecureKey123!"), 4));
@@ -63,10 +65,11 @@ static void hash_and_verify(void **state) {
     assert_false(kl_password_verify(h, kl_slice("SecureKey123!\0x", 15), 4));
     OK(kl_password_hash(4, kl_slice(p72, 72), hash, &world.err));
     assert_true(kl_password_verify(kl_slice_str(hash), kl_slice(p72, 72), 4));
-    assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p71, 72), 4)); /* the 72nd byte counts */
+    assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p71, 72), 4)); /* the 72nd byte is significant */
     char p73[73];
     memset(p73, 'x', 73);
-    assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p73, 73), 4)); /* not cut to 72 */
+    /* a longer password is not truncated to 72 bytes */
+    assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p73, 73), 4));
     assert_int_equal(kl_password_hash(4, kl_slice(p73, 73), hash, &world.err), KL_E_INVALID_INPUT);
     assert_int_equal(kl_password_hash(4, kl_slice("a\0b", 3), hash, &world.err), KL_E_INVALID_INPUT);
     assert_int_equal(kl_password_hash(3, KL_S("x"), hash, &world.err), KL_E_INVALID_INPUT);
@@ -75,7 +78,7 @@ static void hash_and_verify(void **state) {
     assert_true(kl_password_verify(kl_slice_str(hash), KL_SLICE_NONE, 4));
 }
 
-/* Against a vector of another implementation of bcrypt. */
+/* Checks verification against a test vector from another bcrypt implementation. */
 static void known_hash(void **state) {
     assert_true(
         kl_password_verify(KL_S("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW"), KL_S("U*U"), 4));
@@ -95,7 +98,7 @@ static void no_hash_no_entry(void **state) {
     }
 }
 
-/* An account without a password takes as long to refuse as one with a password. */
+/* Checks that a failed login takes about as long for an account without a password as for an account with one. */
 static void same_work(void **state) {
     char hash[KL_PASSWORD_HASH_MAX];
     kl_clock_set_ops(NULL);
@@ -106,10 +109,11 @@ static void same_work(void **state) {
     start = kl_clock_mono_ns();
     assert_false(kl_password_verify(KL_SLICE_NONE, KL_S("y"), 8));
     int64_t none = kl_clock_mono_ns() - start;
-    assert_true(none > real / 4); /* generous: a busy machine */
+    assert_true(none > real / 4); /* the margin is wide because the machine may be busy */
 }
 
-/* Programs of the first format refuse every password when something stands behind the hash. */
+/* Checks that no SCRAM verifier is stored before CLUSTER UPGRADE. Servers that know only the first data format reject
+ * every password if anything follows the bcrypt hash. */
 static void verifiers_wait_for_the_upgrade(void **state) {
     char hash[KL_PASSWORD_HASH_MAX];
     kl_format_use(KL_FORMAT_FIRST);
@@ -120,18 +124,19 @@ static void verifiers_wait_for_the_upgrade(void **state) {
     assert_true(kl_scram_of(kl_slice_str(hash), &(struct kl_scram){0}));
 }
 
-/* The examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */
+/* Checks the examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */
 static void verifiers_apply_saslprep(void **state) {
     static const struct {
         const char *stored, *given;
         bool same;
     } cases[] = {
         {"I\u00adX", "IX", true}, {"\u2168", "IX", true}, {"\u00aa", "a", true}, {"a\u00a0b", "a b", true},
-        {"e\u0301", "\u00e9", true}, {"user", "USER", false}, {"\u00aa\a", "a\a", false}, /* a prohibited character */
-        {"\u00aa\U0001f600", "a\U0001f600", false}, /* unassigned in Unicode 3.2 */
-        {"\u0627\u00a01", "\u0627 1", false},       /* right-to-left text that ends in a digit */
-        {"\u00aa\xff", "a\xff", false},             /* not UTF-8 */
-        {"\u00ad", "\u00ad\u00ad", false},          /* empty after the mapping */
+        /* contains a character that SASLprep prohibits */
+        {"e\u0301", "\u00e9", true}, {"user", "USER", false}, {"\u00aa\a", "a\a", false},
+        {"\u00aa\U0001f600", "a\U0001f600", false}, /* contains a character that is unassigned in Unicode 3.2 */
+        {"\u0627\u00a01", "\u0627 1", false}, /* right-to-left text that ends in a digit, which SASLprep rejects */
+        {"\u00aa\xff", "a\xff", false},       /* not valid UTF-8 */
+        {"\u00ad", "\u00ad\u00ad", false},    /* the password is empty after SASLprep's character mapping */
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char hash[KL_PASSWORD_HASH_MAX] = "";

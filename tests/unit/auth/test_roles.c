@@ -1,7 +1,8 @@
-/* The role matrix of the documentation, cell by cell. */
+/* Tests every cell of the permission matrix in the documentation. */
 #include "helper.h"
 
-/* A cell: roles that may, as letters: a anonymous, u user, s service, d dba, y system. */
+/* Returns true if `role` is in `roles`, which has one letter per role: a anonymous, u user, s service, d dba, y
+ * system. */
 static bool in(const char *roles, int role) { return strchr(roles, "ausdy"[role]) != NULL; }
 
 static void assert_cell(const char *what, enum kl_rc rc, const char *roles, int role) {
@@ -15,6 +16,7 @@ static struct kl_table table(enum kl_table_type type, enum kl_access access, con
     return (struct kl_table){.id = id, .type = type, .options = {.access = access}, .ns = ns, .name = "t"};
 }
 
+/* Checks which roles may read, write, alter and drop each kind of table. */
 static void tables(void **state) {
     const struct {
         const char *what;
@@ -45,6 +47,7 @@ static void tables(void **state) {
     }
 }
 
+/* Checks which roles may create each kind of table, and which may use the dba namespace. */
 static void create(void **state) {
     for (int role = KL_ROLE_ANONYMOUS; role <= KL_ROLE_SYSTEM; role++) {
         for (int type = KL_TABLE_USER; type <= KL_TABLE_STREAM; type++) {
@@ -62,6 +65,7 @@ static void create(void **state) {
     }
 }
 
+/* Checks which roles may perform each administrative action, and the error message for the other roles. */
 static void actions(void **state) {
     static const struct {
         enum kl_action what;
@@ -99,9 +103,10 @@ static void actions(void **state) {
     }
 }
 
+/* Checks which roles may impersonate which other roles with EXECUTE AS USER, and the error messages. */
 static void act_as(void **state) {
-    /* row: actor; column: target anonymous (an unknown id counts as user), user, service, dba,
-     * system */
+    /* One entry per role of the actor, listing the roles that it may impersonate. An unknown target id is treated as
+     * having the role user. */
     static const char *const may[] = {"", "", "au", "ausd", "ausdy"};
     for (int actor = KL_ROLE_ANONYMOUS; actor <= KL_ROLE_SYSTEM; actor++) {
         for (int target = KL_ROLE_ANONYMOUS; target <= KL_ROLE_SYSTEM; target++) {
@@ -122,6 +127,7 @@ static void act_as(void **state) {
         err.msg, "EXECUTE AS USER is not authorized: actor 'svc' acts for 'acme-%' only, not for 'eve'");
 }
 
+/* Checks which user names match the FOR pattern of a service account. Only % is a wildcard. */
 static void acts_for(void **state) {
     static const struct {
         const char *acts_for, *users, *others;
@@ -148,6 +154,7 @@ static void acts_for(void **state) {
     }
 }
 
+/* Checks the exact messages of permission errors on tables. */
 static void texts(void **state) {
     struct kl_err err = {0};
     struct kl_table users = table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "system", KL_SYS_USERS);
@@ -168,6 +175,7 @@ static void texts(void **state) {
     assert_string_equal(err.msg, "Insufficient privileges to drop this table");
 }
 
+/* Checks the parsing of role names and their aliases. */
 static void names(void **state) {
     static const struct {
         const char *name;

@@ -1,5 +1,5 @@
-/* The local root token: where it lies, who may read it, and that links and strangers' folders are
- * refused. */
+/* Tests the local root token file: its location and permissions, and that symbolic links and directories that other
+ * users can write to are rejected. */
 #include "helper.h"
 #include <sys/stat.h>
 
@@ -43,7 +43,7 @@ static void write_and_remove(void **state) {
     snprintf(expected, sizeof(expected), "%s/kalamdb/8080.token", runtime);
     assert_string_equal(path, expected);
     assert_file(path, a);
-    OK(kl_root_token_write(8080, b, &world.err)); /* new with every start */
+    OK(kl_root_token_write(8080, b, &world.err)); /* every server start writes a new token */
     assert_string_not_equal(a, b);
     assert_file(path, b);
     kl_root_token_remove(8080);
@@ -59,7 +59,7 @@ static void home_when_no_runtime(void **state) {
     path_of(9, path);
     assert_string_equal(path, expected);
     assert_file(path, a);
-    /* a reader that has a runtime folder still finds the server that had none */
+    /* A client that has a runtime directory still finds the token of a server that had none. */
     setenv("XDG_RUNTIME_DIR", runtime, 1);
     path_of(9, path);
     assert_string_equal(path, expected);
@@ -67,6 +67,7 @@ static void home_when_no_runtime(void **state) {
     assert_int_not_equal(access(expected, F_OK), 0);
 }
 
+/* Checks that the token is never written through a symbolic link or into a world-writable directory. */
 static void hostile_folders(void **state) {
     char a[65], folder[1024], other[1024];
     snprintf(folder, sizeof(folder), "%s/kalamdb", runtime);
@@ -79,7 +80,7 @@ static void hostile_folders(void **state) {
     assert_int_equal(chmod(folder, 0777), 0);
     assert_int_equal(kl_root_token_write(1, a, &world.err), KL_E_IO);
     assert_int_equal(chmod(folder, 0700), 0);
-    /* a link in the file's place is replaced, not followed */
+    /* A symbolic link at the path of the token file is replaced, not followed. */
     char link[1100], target[1100];
     snprintf(link, sizeof(link), "%s/1.token", folder);
     snprintf(target, sizeof(target), "%s/victim", other);

@@ -1,4 +1,4 @@
-/* Tokens: what is accepted, and that nothing else is. */
+/* Tests issuing, verifying and revoking JWTs: valid tokens are accepted, and everything else is rejected. */
 #include "helper.h"
 #include <openssl/hmac.h>
 #include <time.h>
@@ -30,7 +30,7 @@ static enum kl_rc verify(struct kl_tokens *t, struct kl_slice jwt) {
     return kl_tokens_verify(t, jwt, &world.arena, &claims, &world.err);
 }
 
-/* A token as another program would make it. */
+/* Builds and signs a JWT without the library, as a third-party issuer would. */
 static struct kl_slice mint(const char *header, const char *claims, const char *secret) {
     struct kl_buf b = {0};
     unsigned char mac[32];
@@ -48,6 +48,7 @@ static struct kl_slice mint(const char *header, const char *claims, const char *
 #define HS256 "{\"alg\":\"HS256\",\"typ\":\"JWT\"}"
 #define BODY "\"sub\":\"alice\",\"exp\":1767229200,\"role\":\"user\",\"token_type\":\"access\""
 
+/* Checks that an issued token verifies with the same claims, and is rejected under a different secret. */
 static void round_trip(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims in = {.subject = KL_S("J\xc3\xbcr\"gen"),
@@ -82,6 +83,7 @@ static void round_trip(void **state) {
     kl_tokens_free(t);
 }
 
+/* Checks that a token is rejected after any bit flip, truncation or appended character. */
 static void every_flip_is_refused(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims claims;
@@ -105,7 +107,7 @@ static void every_flip_is_refused(void **state) {
         bad[good.len] = tails[i];
         assert_int_equal(verify(t, kl_slice(bad, good.len + 1)), KL_E_INVALID_CREDENTIALS);
     }
-    /* the last digit of the signature has two bits that a lenient decoder ignores */
+    /* The last base64 digit of the signature has two unused bits, which a lenient decoder would ignore. */
     static const char alphabet[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     for (size_t i = 0; i < 64; i++) {
         memcpy(bad, good.ptr, good.len);
@@ -133,6 +135,7 @@ static void random_bytes(void **state) {
     kl_tokens_free(t);
 }
 
+/* Checks that only well-formed headers with the algorithm HS256 are accepted. */
 static void algorithms(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     static const char *const bad[] = {"{\"alg\":\"none\",\"typ\":\"JWT\"}", "{\"alg\":\"None\"}", "{\"alg\":\"HS384\"}",
@@ -144,12 +147,13 @@ static void algorithms(void **state) {
     for (size_t i = 0; i < KL_LEN(bad); i++) {
         assert_int_equal(verify(t, mint(bad[i], "{" BODY ",\"iss\":\"kalamdb\"}", SECRET)), KL_E_INVALID_CREDENTIALS);
     }
-    /* alg none with no signature at all */
+    /* a token with the algorithm "none" and an empty signature */
     struct kl_slice none = mint("{\"alg\":\"none\"}", "{" BODY ",\"iss\":\"kalamdb\"}", SECRET);
     assert_int_equal(verify(t, kl_slice(none.ptr, none.len - 43)), KL_E_INVALID_CREDENTIALS);
     kl_tokens_free(t);
 }
 
+/* Checks the validation of each claim in correctly signed tokens. */
 static void claims(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     static const struct {
@@ -217,13 +221,14 @@ static void claims(void **state) {
         }
     }
     assert_int_equal(verify(t, mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", "wrong")), KL_E_INVALID_CREDENTIALS);
-    /* Whoever signs with our secret learns what his token lacks. */
+    /* If the signature is valid, the error lists the missing claims. */
     verify(t, mint(HS256, "{\"iss\":\"kalamdb\",\"sub\":\"a\",\"exp\":1767229200,\"role\":\"admin\"}", SECRET));
     assert_string_equal(
         world.err.msg, "Token is missing required claims: role (user, service, dba or system) token_type (access)");
     kl_tokens_free(t);
 }
 
+/* Checks that the expiry and issue times are enforced with a leeway of 60 seconds. */
 static void expiry(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims c;
@@ -235,7 +240,7 @@ static void expiry(void **state) {
     world.now_us += 1000000;
     assert_int_equal(verify(t, jwt), KL_E_TOKEN_EXPIRED);
     assert_string_equal(world.err.msg, "Invalid credentials");
-    world.now_us = start - 60 * 1000000LL; /* the clock stepped back within the leeway, then past it */
+    world.now_us = start - 60 * 1000000LL; /* the clock steps back, first within the leeway and then beyond it */
     assert_int_equal(verify(t, jwt), KL_OK);
     world.now_us -= 1000000;
     assert_int_equal(verify(t, jwt), KL_E_INVALID_CREDENTIALS);
@@ -254,17 +259,18 @@ static size_t count_revoked(void) {
     return n;
 }
 
+/* Checks that revocations take effect immediately, survive a restart, and are deleted after the tokens expire. */
 static void revocation(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims a, b, foreign;
     struct kl_slice jwt_a = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &a);
     struct kl_slice jwt_b = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &b);
-    struct kl_slice jwt_f = mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", SECRET); /* without jti */
+    struct kl_slice jwt_f = mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", SECRET); /* a token without a jti claim */
     OK(kl_tokens_verify(t, jwt_f, &world.arena, &foreign, &world.err));
     assert_int_equal(strlen(foreign.id), 32);
     uint64_t generation = kl_tokens_generation(t);
     kl_tokens_revoke(t, world.batch, &a);
-    assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS); /* at once, before the commit */
+    assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS); /* the token is rejected even before the commit */
     assert_int_equal(verify(t, jwt_b), KL_OK);
     assert_true(kl_tokens_generation(t) > generation);
     kl_tokens_revoke(t, world.batch, &foreign);
@@ -277,7 +283,7 @@ static void revocation(void **state) {
     assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_f), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_b), KL_OK);
-    /* an entry is dropped when every token of its session has expired: with the next one */
+    /* Once all tokens of a session have expired, the next revocation deletes the session's entry. */
     assert_int_equal(count_revoked(), 2);
     world.now_us += 6 * 24 * 3600 * 1000000LL;
     kl_tokens_revoke(t, world.batch, &b);
@@ -289,7 +295,7 @@ static void revocation(void **state) {
     commit();
     assert_int_equal(count_revoked(), 1);
     kl_tokens_free(t);
-    /* also one that an earlier start has left */
+    /* Expired entries from before a restart are deleted too. */
     world.now_us += 8 * 24 * 3600 * 1000000LL;
     t = open_tokens(SECRET);
     issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &a);
@@ -315,6 +321,8 @@ static struct kl_slice exchange(
     return copy;
 }
 
+/* Checks that reusing a refresh token within a minute returns the same new token, and that later reuse revokes the
+ * session. */
 static void refresh(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims first, second, again;
@@ -323,7 +331,7 @@ static void refresh(void **state) {
     OK(use(t, &first, &at));
     struct kl_slice one = exchange(t, &first, at, &second);
     kl_tokens_free(t);
-    world_close(); /* the answer got lost with the server */
+    world_close(); /* simulate a restart that loses the response */
     world_open();
     t = open_tokens(SECRET);
     world.now_us += 59 * 1000000LL;
@@ -333,13 +341,15 @@ static void refresh(void **state) {
     assert_string_equal(second.session, first.session);
     assert_string_not_equal(second.id, first.id);
     assert_int_equal(verify(t, one), KL_OK);
-    world.now_us += 2 * 1000000LL; /* now somebody has a copy: nobody can go on with either */
+    /* after the grace period, reuse indicates a stolen token, so both tokens are revoked */
+    world.now_us += 2 * 1000000LL;
     assert_int_equal(use(t, &first, &later), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(use(t, &second, &later), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, one), KL_E_INVALID_CREDENTIALS);
     kl_tokens_free(t);
 }
 
+/* Checks that loading a malformed revocation record fails with KL_E_CORRUPT. */
 static void revocation_damaged(void **state) {
     static const struct {
         struct kl_slice key, value;
@@ -366,6 +376,7 @@ static void revocation_damaged(void **state) {
     }
 }
 
+/* Checks that after a secret rotation, old tokens verify only if previous_secret is set. */
 static void changed_secret(void **state) {
     struct kl_token_claims c;
     struct kl_tokens_options o = {.secret = KL_S("another-secret-of-at-least-32-bytes"), .access_hours = 1};
@@ -377,12 +388,14 @@ static void changed_secret(void **state) {
     o.previous_secret = KL_S(SECRET);
     OK(kl_tokens_new(world.store, &o, &later, &world.err));
     assert_int_equal(verify(later, jwt), KL_OK);
-    jwt = issue(later, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &c); /* by the new one alone */
+    /* new tokens are signed only with the new secret */
+    jwt = issue(later, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &c);
     assert_int_equal(verify(t, jwt), KL_E_INVALID_CREDENTIALS);
     kl_tokens_free(later);
     kl_tokens_free(t);
 }
 
+/* Checks that without a configured secret, the one generated for the store is used and survives a restart. */
 static void generated_secret(void **state) {
     struct kl_token_claims c;
     OK(kl_auth_init_store(world.batch, &world.err));
@@ -393,7 +406,7 @@ static void generated_secret(void **state) {
     world_close();
     world_open();
     OK(kl_auth_init_store(world.batch, &world.err));
-    assert_int_equal(kl_batch_count(world.batch), 0); /* they are kept */
+    assert_int_equal(kl_batch_count(world.batch), 0); /* the existing secrets are not regenerated */
     t = open_tokens("");
     assert_int_equal(verify(t, jwt), KL_OK);
     assert_int_equal(verify(t, mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", "")), KL_E_INVALID_CREDENTIALS);
@@ -415,13 +428,15 @@ static enum kl_rc whole(struct kl_tokens *t, struct kl_slice jwt, enum kl_token_
     return rc;
 }
 
+/* Checks that authentication requires the right token kind, and an existing user whose role and epoch match the
+ * token. */
 static void user_state(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims c;
     struct kl_slice access = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &c);
     struct kl_slice refresh = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &c);
-    struct kl_slice minted = mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", SECRET); /* without epoch */
-    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);  /* no such user */
+    struct kl_slice minted = mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", SECRET); /* a token without an epoch claim */
+    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);  /* the user does not exist yet */
     assert_string_equal(world.err.msg, "Invalid credentials");
     put_user("alice", KL_ROLE_USER, 0, 0);
     assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_OK);
@@ -430,7 +445,7 @@ static void user_state(void **state) {
     assert_string_equal(world.err.msg, "Refresh endpoint requires a refresh token");
     assert_int_equal(whole(t, refresh, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(whole(t, refresh, KL_TOKEN_REFRESH), KL_OK);
-    put_user("alice", KL_ROLE_DBA, 0, 0); /* another role, up or down: the old token is dead */
+    put_user("alice", KL_ROLE_DBA, 0, 0); /* any role change invalidates existing tokens */
     assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
     put_user("alice", KL_ROLE_USER, 1, 0);
     assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
@@ -442,6 +457,8 @@ static void user_state(void **state) {
     kl_tokens_free(t);
 }
 
+/* Checks that a grant ends if its token is revoked or its user is deleted, and is stale if the role or epoch
+ * changes. */
 static void grants(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims a, b;
@@ -464,6 +481,7 @@ static void grants(void **state) {
     kl_tokens_free(t);
 }
 
+/* Prints the average time to verify a token. The time is not asserted. */
 static void speed(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims c;

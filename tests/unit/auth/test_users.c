@@ -1,6 +1,7 @@
-/* User records: ids, round trips, order, damage. */
+/* Tests user records: id validation, round trips through the store, iteration order and corruption. */
 #include "helper.h"
 
+/* Checks which user ids are valid, and that looking up an invalid or unknown id returns KL_E_NOT_FOUND. */
 static void ids(void **state) {
     static const char *const good[] = {
         "a", "alice", "tenant_acme", "user-1", "a.b", "a@b.c", "J\xc3\xbcrgen", "x y", "."};
@@ -47,6 +48,7 @@ static void assert_same(const struct kl_user *a, const struct kl_user *b) {
     assert_int_equal(a->token_epoch, b->token_epoch);
 }
 
+/* Checks that a user record reads back unchanged, both from the uncommitted batch and after a restart. */
 static void round_trip(void **state) {
     struct kl_user u;
     kl_user_put(world.batch, &sample);
@@ -92,6 +94,7 @@ static void each(void **state) {
     assert_string_equal(s.order, "ab");
 }
 
+/* Checks that truncated or overlong records are reported as corrupt, and that no flipped byte causes a crash. */
 static void damage(void **state) {
     struct kl_pinned pinned;
     struct kl_buf rec = {0};
@@ -122,7 +125,8 @@ static void damage(void **state) {
         commit();
         enum kl_rc rc = kl_user_get(world.store, sample.id, &world.arena, &u, &world.err);
         assert_true(rc == KL_OK || rc == KL_E_CORRUPT);
-        assert_true(i > 2 || rc == KL_E_CORRUPT); /* format, role, kind */
+        /* the first three bytes hold the format, the role and the authentication type */
+        assert_true(i > 2 || rc == KL_E_CORRUPT);
         rec.data[i] ^= (char)0xff;
     }
     kl_buf_putc(&rec, 0);

@@ -1,5 +1,5 @@
-/* Random numbers of property tests: the seed is printed once, and KL_IT_SEED repeats a run. One
- * thread. */
+/* Seeded random numbers for property tests. The seed is printed once, and KL_IT_SEED reproduces a run. Not
+ * thread-safe. */
 #ifndef KL_TEST_SEEDED_H
 #define KL_TEST_SEEDED_H
 
@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+/* Returns the next 64-bit number of a SplitMix64 generator, which is seeded on the first call. */
 static inline uint64_t seeded_u64(void) {
     static uint64_t state;
     static bool started;
@@ -22,6 +23,7 @@ static inline uint64_t seeded_u64(void) {
     return z ^ z >> 31;
 }
 
+/* Returns a random number from 0 to bound - 1. `bound` must not be 0. */
 static inline uint64_t seeded_below(uint64_t bound) { return seeded_u64() % bound; }
 
 #endif

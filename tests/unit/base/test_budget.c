@@ -1,4 +1,4 @@
-/* The budget of users: shares, what is left for others, what buffers and arenas charge. */
+/* Tests the memory budget: per-user limits, the reserve for other users, and the accounting of buffers and arenas. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -23,6 +23,7 @@ static uint64_t held(struct kl_budget *b) {
     return s.bytes;
 }
 
+/* Checks that the per-user limit covers all charges of one user, and does not affect other users. */
 static void a_user_is_refused_past_his_share_and_nobody_else(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
     struct kl_charge ana = begin(b, "ana"), more = begin(b, "ana"), bob = begin(b, "bob");
@@ -33,7 +34,8 @@ static void a_user_is_refused_past_his_share_and_nobody_else(void **state) {
     assert_true(kl_charge_add(&bob, 12 * MIB));
     kl_charge_sub(&ana, 12 * MIB);
     assert_true(kl_charge_add(&more, 5 * MIB));
-    assert_false(kl_charge_add(&more, 60 * MIB)); /* would never fit */
+    /* larger than the per-user limit by itself, so a retry cannot succeed */
+    assert_false(kl_charge_add(&more, 60 * MIB));
     assert_int_equal(kl_charge_error(&more, &err), KL_E_TOO_LARGE);
     kl_charge_end(&ana);
     kl_charge_end(&more);
@@ -42,6 +44,7 @@ static void a_user_is_refused_past_his_share_and_nobody_else(void **state) {
     kl_budget_free(b);
 }
 
+/* Checks that a user can allocate a small amount even after many other users have taken all they can. */
 static void whoever_holds_little_always_gets_some(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 32 * MIB);
     struct kl_charge greedy[20], last;
@@ -63,6 +66,7 @@ static void whoever_holds_little_always_gets_some(void **state) {
     kl_budget_free(b);
 }
 
+/* Checks that buffers and arenas charge the budget as they grow, fail at the limit, and release their charge. */
 static void buffers_and_arenas_charge_what_they_hold(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 8 * MIB);
     struct kl_charge c = begin(b, "ana");
@@ -72,7 +76,7 @@ static void buffers_and_arenas_charge_what_they_hold(void **state) {
     arena.charge = &c;
     kl_buf_append(&buf, "short", 5);
     assert_non_null(kl_arena_alloc(&arena, 1000));
-    assert_int_equal(held(b), 0); /* too little to count */
+    assert_int_equal(held(b), 0); /* small allocations are not charged */
     assert_true(kl_buf_reserve(&buf, 3 * MIB));
     assert_non_null(kl_arena_alloc(&arena, 3 * MIB));
     assert_true(held(b) >= 7 * MIB);

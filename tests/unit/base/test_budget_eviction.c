@@ -1,4 +1,4 @@
-/* The guaranteed minimum of a memory budget, and the eviction of idle holders. */
+/* Tests the guaranteed minimum of a memory budget, and the eviction of idle memory holders. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -20,7 +20,8 @@ static struct kl_charge hold(struct kl_budget *b, const char *user, size_t bytes
     return c;
 }
 
-/* Polls the first n_idle charges for some seconds, as their owners would. Returns a bit for each that is evicted. */
+/* Polls the first n_idle charges for three simulated seconds, as their owners would. Returns a bit mask of the evicted
+ * charges. */
 static unsigned poll_idle(struct kl_charge *all, size_t n_idle) {
     unsigned evicted = 0;
     for (int round = 0; round < 15; round++, now_ms += 200) {
@@ -50,6 +51,7 @@ static void the_reserve_is_restored_from_the_largest_idle_holder(void **state) {
     end_all(b, all, KL_LEN(all));
 }
 
+/* Checks that a rejected allocation evicts the largest idle holder, after which the retry succeeds. */
 static void a_rejected_request_evicts_a_much_larger_idle_holder(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 32 * MIB);
     struct kl_charge all[4] = {hold(b, "a", 24 * MIB)};

@@ -1,5 +1,4 @@
-/* Buffers: growth, the exact limit, sticky failure, binary round trips, hostile bytes in the
- * reader. */
+/* Tests buffers (growth, the size limit, sticky failure, binary round trips) and readers on malformed input. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,6 +11,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+/* Checks that a buffer accepts exactly its limit in bytes, and fails on the next byte. */
 static void limit_is_exact(void **state) {
     static const size_t limits[] = {1, 63, 64, 65, 100, 1000, 4097};
     for (size_t i = 0; i < KL_LEN(limits); i++) {
@@ -30,6 +30,7 @@ static void limit_is_exact(void **state) {
     }
 }
 
+/* Checks that after a failed append, all writes are ignored until the buffer is cleared. */
 static void failure_sticks_until_cleared(void **state) {
     struct kl_buf b;
     kl_buf_init(&b, 100);
@@ -62,6 +63,7 @@ static void zero_initialised_means_64_mib(void **state) {
     kl_buf_deinit(&huge);
 }
 
+/* Checks that kl_buf_printf can fill a buffer up to its limit, and appends nothing if the output does not fit. */
 static void printf_fits_exactly_or_fails(void **state) {
     struct kl_buf b;
     kl_buf_init(&b, 10);
@@ -83,6 +85,7 @@ static void printf_fits_exactly_or_fails(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that integers are formatted exactly as printf formats them. */
 static void decimals_match_printf(void **state) {
     static const int64_t edges[] = {
         0, 1, -1, 9, 10, 99, 100, 101, 12345, -99, -100, INT64_MAX, INT64_MIN, 1000000000000};
@@ -100,6 +103,7 @@ static void decimals_match_printf(void **state) {
     }
 }
 
+/* Checks the exact bytes of each binary encoding, and reads the values back. */
 static void byte_order_is_fixed(void **state) {
     struct kl_buf b = {0};
     kl_buf_u8(&b, 0x01);
@@ -132,6 +136,7 @@ static void byte_order_is_fixed(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that varints round-trip, and that reading a truncated varint fails. */
 static void varints_round_trip(void **state) {
     for (int i = 0; i < 5000; i++) {
         uint64_t v = i == 0 ? 0 : i == 1 ? UINT64_MAX : i < 66 ? 1ULL << (i - 2) : seeded_u64() >> seeded_below(64);
@@ -176,7 +181,7 @@ static void reading_past_the_end_fails_for_good(void **state) {
     kl_reader_init(&r, KL_SLICE_NONE);
     assert_int_equal(kl_read_bytes(&r, 0).len, 0);
     assert_false(r.failed);
-    /* a length far beyond the end, and one that would wrap a pointer */
+    /* a length prefix so large that adding it to the read pointer would overflow */
     kl_reader_init(&r, kl_slice("\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01x", 11));
     assert_null(kl_read_lstr(&r).ptr);
     assert_true(r.failed);

@@ -1,4 +1,4 @@
-/* Counters and histograms: bounds, sums, and threads that count while another reads. */
+/* Tests counters and histograms: bucket bounds, sums, and reading while other threads update them. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -9,10 +9,10 @@
 
 #include <pthread.h>
 
-#define LAST KL_HISTOGRAM_BOUNDS /* the bucket without a bound */
+#define LAST KL_HISTOGRAM_BOUNDS /* index of the overflow bucket, which has no upper bound */
 #define FIRST_NS ((int64_t)KL_HISTOGRAM_FIRST_NS)
 
-/* The bucket that took the only observation. */
+/* Returns the index of the bucket that holds the histogram's only observation. */
 static int bucket_of(const struct kl_histogram *h) {
     struct kl_histogram_sum sum = {0};
     int found = -1;
@@ -95,6 +95,7 @@ static void read_all(struct kl_histogram_sum *ret) {
     }
 }
 
+/* Checks that a concurrent reader never sees a count decrease, and that no update is lost. */
 static void nothing_is_lost_and_nothing_falls(void **state) {
     (void)state;
     pthread_t threads[THREADS];
@@ -121,8 +122,8 @@ static void nothing_is_lost_and_nothing_falls(void **state) {
     read_all(&now);
     assert_int_equal(now.count, THREADS * ROUNDS);
     assert_int_equal(now.sum, THREADS * ROUNDS / 8 * 36);
-    assert_int_equal(now.buckets[0], THREADS * ROUNDS / 8);     /* 1 */
-    assert_int_equal(now.buckets[3], THREADS * ROUNDS / 8 * 4); /* 5 to 8 */
+    assert_int_equal(now.buckets[0], THREADS * ROUNDS / 8);     /* observations of the size 1 */
+    assert_int_equal(now.buckets[3], THREADS * ROUNDS / 8 * 4); /* observations of the sizes 5 to 8 */
 }
 
 int main(void) {

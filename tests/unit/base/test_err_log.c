@@ -1,4 +1,4 @@
-/* Error texts, the log's two formats, fault points. */
+/* Tests error messages, the compact and JSON log formats, and fault points. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -30,6 +30,7 @@ static void codes(void **state) {
     }
 }
 
+/* Checks setting, prefixing and clearing an error's message, hint and position, and that a NULL error is allowed. */
 static void texts(void **state) {
     struct kl_err err;
     memset(&err, 0xAA, sizeof err);
@@ -57,7 +58,7 @@ static void texts(void **state) {
     kl_err_clear(NULL);
 }
 
-/* A long text of each width of character, shifted byte by byte, must stay valid UTF-8 when cut. */
+/* Checks that truncated messages and hints remain valid UTF-8, for every character width and alignment. */
 static void long_texts_are_cut_between_characters(void **state) {
     static const char *const characters[] = {"a", "\xc3\xa9", "\xe2\x82\xac", "\xf0\x9f\x98\x80"};
     for (size_t c = 0; c < KL_LEN(characters); c++) {
@@ -153,7 +154,7 @@ static void a_file_that_cannot_be_opened(void **state) {
     struct kl_log_config config = {.level = KL_LOG_DEBUG, .path = KL_TEST_TMP "/no/such/folder/x"};
     assert_int_equal(kl_log_configure(&config, &err), KL_E_IO);
     assert_non_null(strstr(err.msg, "no/such/folder"));
-    assert_false(kl_log_enabled(KL_LOG_DEBUG)); /* nothing changed */
+    assert_false(kl_log_enabled(KL_LOG_DEBUG)); /* the previous configuration stays in effect */
 }
 
 static void *log_many(void *arg) {
@@ -163,6 +164,7 @@ static void *log_many(void *arg) {
     return NULL;
 }
 
+/* Checks that log lines stay intact while several threads log and the log is reconfigured. */
 static void threads_do_not_mix_lines(void **state) {
     configure(KL_LOG_INFO, false);
     pthread_t threads[4];
@@ -186,6 +188,8 @@ static void threads_do_not_mix_lines(void **state) {
     assert_int_equal(lines, 2000);
 }
 
+/* Checks the fault specifications "name:N" (fail the Nth call), "name:N+" (and all later calls) and "name:N!" (kill the
+ * process). */
 static void fault_points(void **state) {
     kl_fault_set("a:2,b:1+");
     assert_false(kl_fault("a"));

@@ -1,4 +1,4 @@
-/* Snowflakes under clock steps and threads; UUIDs, ULIDs, random numbers. */
+/* Tests snowflake ids under clock changes and concurrency, as well as UUIDs, ULIDs and random numbers. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -36,6 +36,7 @@ static void layout(void **state) {
     assert_true(kl_snowflake_floor(0) == 0);
 }
 
+/* Checks that ids strictly increase and keep their node number, even if the clock stops or steps back. */
 static void increases_when_the_clock_stands_or_steps_back(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = (KL_SNOWFLAKE_EPOCH_MS + 1000000) * 1000;
@@ -51,15 +52,16 @@ static void increases_when_the_clock_stands_or_steps_back(void **state) {
         assert_int_equal((id >> 12) & 1023, 3);
         last = id;
     }
-    fake_us = 0; /* before the epoch */
+    fake_us = 0; /* a time before the snowflake epoch */
     assert_true(kl_snowflake_next(&g) > last);
 }
 
+/* Checks that the ids of a block are greater than all earlier ids and less than all later ones. */
 static void blocks_lie_between_single_ids(void **state) {
     struct kl_snowflake g;
     kl_snowflake_init(&g, 7);
     int64_t last = kl_snowflake_next(&g);
-    for (uint32_t n = 1; n < 20000; n = n * 3 + 1) { /* longer than a millisecond has ids */
+    for (uint32_t n = 1; n < 20000; n = n * 3 + 1) { /* includes blocks with more ids than fit in one millisecond */
         struct kl_snowflake_block b = kl_snowflake_block(&g, n);
         for (uint32_t i = 0; i < n; i++) {
             int64_t id = kl_snowflake_at(&b, i);
@@ -73,6 +75,8 @@ static void blocks_lie_between_single_ids(void **state) {
     }
 }
 
+/* Checks that a block reserved ahead of the clock can be claimed only once, and only if the generator has not reached
+ * it yet. */
 static void blocks_ahead_count_once_others_are_behind_them(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = (KL_SNOWFLAKE_EPOCH_MS + 1000000) * 1000;
@@ -81,7 +85,7 @@ static void blocks_ahead_count_once_others_are_behind_them(void **state) {
     for (int i = 0; i < 200; i++) {
         int64_t before = kl_snowflake_next(&g);
         struct kl_snowflake_block b = kl_snowflake_ahead(&g, 10000, 1000);
-        assert_true(kl_snowflake_next(&g) == before + 1); /* nobody has to know of the block yet */
+        assert_true(kl_snowflake_next(&g) == before + 1); /* reserving a block does not advance the generator */
         fake_us += (int64_t)seeded_below(2000) * 1000;
         int64_t last = kl_snowflake_next(&g);
         bool late = last >= kl_snowflake_at(&b, 0);
@@ -89,7 +93,7 @@ static void blocks_ahead_count_once_others_are_behind_them(void **state) {
         assert_true(kl_snowflake_next(&g) > (late ? last : kl_snowflake_at(&b, b.n - 1)));
         assert_false(kl_snowflake_skip(&g, &b));
     }
-    /* One after the other they do not run away from the clock, if each takes its time. */
+    /* Successive reservations do not push the ids far ahead of the clock, provided that time passes between them. */
     assert_true(kl_snowflake_ms(kl_snowflake_next(&g)) * 1000 < fake_us + 1100000);
 }
 
@@ -125,6 +129,7 @@ static int compare_ids(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
+/* Checks that ids from concurrent threads are unique, and increase within each thread. */
 static void threads_never_share_an_id(void **state) {
     static int64_t ids[THREADS * EACH];
     kl_snowflake_init(&shared_generator, 1);
@@ -144,6 +149,7 @@ static void threads_never_share_an_id(void **state) {
     }
 }
 
+/* Checks the order, version, variant and timestamp of UUIDv7 values, and their round trip through text. */
 static void uuids(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = 1767261600123999;
@@ -164,6 +170,7 @@ static void uuids(void **state) {
     assert_memory_equal(a, back, 16);
 }
 
+/* Checks which UUID spellings the parser accepts, and that a failed parse leaves the output unchanged. */
 static void uuid_spellings(void **state) {
     static const uint8_t expected[16] = {
         0xa0, 0xee, 0xbc, 0x99, 0x9c, 0x0b, 0x4e, 0xf8, 0xbb, 0x6d, 0x6b, 0xb9, 0xbd, 0x38, 0x0a, 0x11};
@@ -201,6 +208,7 @@ static void ulids(void **state) {
     assert_null(strpbrk(a, "ILOU"));
 }
 
+/* Checks that UUIDv7 values and ULIDs strictly increase across clock changes and restarts. */
 static void ids_rise_whatever_the_clock_does(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = 1767261600000000;
@@ -212,7 +220,7 @@ static void ids_rise_whatever_the_clock_does(void **state) {
         if (i % 100 == 0) {
             fake_us += (int64_t)seeded_below(2000000) - 1000000;
         }
-        if (i % 7000 == 6999) { /* a restart: the highest id on disk is seen again */
+        if (i % 7000 == 6999) { /* simulate a restart, in which the generator observes the highest stored id */
             int64_t highest = kl_snowflake_next(&g);
             kl_snowflake_init(&g, 1);
             kl_snowflake_observe(&g, highest);
@@ -226,6 +234,7 @@ static void ids_rise_whatever_the_clock_does(void **state) {
     }
 }
 
+/* Checks the range and the approximate uniformity of random numbers, and the generation of random bytes. */
 static void random_numbers(void **state) {
     unsigned counts[7] = {0};
     for (int i = 0; i < 70000; i++) {
@@ -270,7 +279,7 @@ static void clocks(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = 42;
     assert_int_equal(kl_clock_wall_us(), 42);
-    assert_true(kl_clock_mono_ns() >= before); /* not replaced */
+    assert_true(kl_clock_mono_ns() >= before); /* the fake clock does not replace the monotonic clock */
 }
 
 int main(void) {

@@ -1,4 +1,4 @@
-/* JSON out: escapes, invalid UTF-8, and numbers that read back. */
+/* Tests JSON output: escapes, invalid UTF-8, and numbers that parse back to the same value. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -42,7 +42,7 @@ static void invalid_utf8_is_replaced(void **state) {
     expect_str(KL_S("\xed\xa0\x80"), "\"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\"");
 }
 
-/* Every special byte at every offset, because plain bytes are looked at eight at a time. */
+/* Checks every byte value at every offset, because the encoder scans plain text eight bytes at a time. */
 static void escapes_are_seen_at_every_offset(void **state) {
     for (int c = 0; c < 256; c++) {
         for (size_t at = 0; at < 20; at++) {
@@ -83,6 +83,7 @@ static const char *print_float(float v) {
     return text;
 }
 
+/* Checks the JSON text of selected doubles, including NaN and the infinities. */
 static void doubles_look_as_expected(void **state) {
     assert_string_equal(print_double(0.0), "0.0");
     assert_string_equal(print_double(-0.0), "-0.0");
@@ -122,6 +123,7 @@ static bool is_json_float(const char *text) {
     return strpbrk(text, ".e") && !strstr(text, ".e") && text[strlen(text) - 1] != '.';
 }
 
+/* Checks that random doubles and floats are printed as valid JSON numbers that parse back to the same value. */
 static void numbers_read_back(void **state) {
     for (int i = 0; i < 200000; i++) {
         uint64_t bits = seeded_u64();
@@ -150,7 +152,7 @@ static void numbers_read_back(void **state) {
     assert_true(strtod(print_double(DBL_MIN), NULL) == DBL_MIN);
 }
 
-/* Fewest digits: what %.15g can say in fewer characters must not come out longer. */
+/* Checks that doubles are printed with the fewest digits: no more than %.15g needs, whenever that format is exact. */
 static void numbers_are_short(void **state) {
     for (int i = 0; i < 20000; i++) {
         double v = (double)seeded_below(1000000000) / pow(10, (double)seeded_below(9));

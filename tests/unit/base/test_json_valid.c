@@ -1,5 +1,4 @@
-/* Reading JSON: the grammar's corners, the depth limit, every prefix of a valid text, random
- * damage. */
+/* Tests JSON validation: edge cases of the grammar, the depth limit, truncated input and random corruption. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -9,6 +8,7 @@
 #include "seeded.h"
 #include "base/json.h"
 
+/* Checks lists of valid and invalid JSON strings. */
 static void test_valid(void **state) {
     static const char *const good[] = {"null", "true", "false", "0", "-0", "1", "-1.5e+10", "0.5", "1E5", "\"\"",
         "\"a\\\"b\"", "\"\\u00e9\\n\\/\"", "\"\xc3\xa9\"", "[]", "{}", " [ 1 , 2 ] ",
@@ -35,6 +35,7 @@ static void test_valid(void **state) {
     assert_false(kl_json_valid(KL_SLICE_NONE));
 }
 
+/* Checks that arrays and objects can be nested at most 5000 levels deep, and must be closed in the right order. */
 static void test_depth(void **state) {
     for (size_t depth = 4998; depth <= 5003; depth++) {
         for (int object = 0; object < 2; object++) {
@@ -51,7 +52,7 @@ static void test_depth(void **state) {
             kl_buf_deinit(&b);
         }
     }
-    /* alternating brackets, closed in the wrong order */
+    /* alternating brackets and braces that are closed in the wrong order */
     assert_false(kl_json_valid(KL_S("[{\"a\":[{\"b\":1]}}]")));
     assert_true(kl_json_valid(KL_S("[{\"a\":[{\"b\":1}]}]")));
 }
@@ -59,7 +60,7 @@ static void test_depth(void **state) {
 static void test_prefixes(void **state) {
     static const char text[] = "{\"a\":[1,-2.5e3,true,null,\"x\\u00e9\\n\"],\"b\":{\"c\":{}},\"d\":[]}";
     for (size_t n = 0; n < sizeof(text) - 1; n++) {
-        char *exact = malloc(n + 1); /* so that a read past the end is seen */
+        char *exact = malloc(n + 1); /* a heap copy, so that a sanitizer detects reads past the end */
         memcpy(exact, text, n);
         assert_false(kl_json_valid(kl_slice(exact, n)));
         free(exact);
@@ -67,6 +68,7 @@ static void test_prefixes(void **state) {
     assert_true(kl_json_valid(KL_S(text)));
 }
 
+/* Appends a random valid JSON value to `b`. Only scalars are generated if `depth` exceeds 4. */
 static void put_value(struct kl_buf *b, int depth) {
     static const char *const scalars[] = {
         "0", "-12.5e-3", "true", "false", "null", "\"\"", "\"a\\\\b\"", "\"\\u0041\""};
@@ -92,7 +94,7 @@ static void test_random(void **state) {
         if (!kl_json_valid(kl_buf_view(&b))) {
             fail_msg("refused %.*s", KL_FMT(kl_buf_view(&b)));
         }
-        for (int k = 0; k < 10; k++) { /* damage must not crash, whatever the answer */
+        for (int k = 0; k < 10; k++) { /* corrupt input may be valid or not, but must not cause a crash */
             b.data[seeded_below(b.len)] = (char)seeded_u64();
             (void)kl_json_valid(kl_buf_view(&b));
         }
@@ -100,6 +102,8 @@ static void test_random(void **state) {
     }
 }
 
+/* Checks reading the members of a JSON object, and that a document must be an object without duplicate top-level
+ * keys. */
 static void test_documents(void **state) {
     static const char doc[] = "{\"a\":\"x\\u0041\",\"n\":-7,\"f\":1.5,\"o\":{\"a\":1,\"a\":2}}";
     struct kl_arena arena;

@@ -1,4 +1,4 @@
-/* The hash map against a plain array, with many removals. */
+/* Tests the hash map by comparing it with a plain array, with many removals. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -22,6 +22,7 @@ static void empty_map(void **state) {
     kl_map_deinit(&m);
 }
 
+/* Checks that keys are copied, are NUL-terminated in the map, and can be empty or contain NUL bytes. */
 static void keys_are_bytes_and_copied(void **state) {
     struct kl_map m;
     kl_map_init(&m);
@@ -45,6 +46,7 @@ static void keys_are_bytes_and_copied(void **state) {
     kl_map_deinit(&m);
 }
 
+/* Checks that random insertions, removals and lookups give the same results as on an array. */
 static void behaves_like_an_array(void **state) {
     enum { KEYS = 500 };
     void *model[KEYS] = {0};
@@ -80,6 +82,7 @@ static void behaves_like_an_array(void **state) {
     kl_map_deinit(&m);
 }
 
+/* Checks that the map's capacity shrinks again after all entries have been removed. */
 static void shrinks_after_many_removals(void **state) {
     struct kl_map m;
     kl_map_init(&m);

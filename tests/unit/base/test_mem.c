@@ -1,4 +1,4 @@
-/* Heap helpers and the arena: alignment, budget, marks across chunks and big blocks, reuse after
+/* Tests the heap helpers and the arena: alignment, the budget, marks across chunks and large blocks, and reuse after a
  * reset. */
 #include <stdarg.h>
 #include <stddef.h>
@@ -16,6 +16,7 @@ static bool all_bytes_are(const unsigned char *p, size_t n, int value) {
     return n == 0 || (p[0] == value && memcmp(p, p + 1, n - 1) == 0);
 }
 
+/* Checks that the heap helpers never return NULL, even for zero bytes, and that KL_GROW enlarges an array. */
 static void heap_helpers_give_memory_even_for_zero(void **state) {
     void *p = kl_xmalloc(0);
     assert_non_null(p);
@@ -36,6 +37,7 @@ static void heap_helpers_give_memory_even_for_zero(void **state) {
     free(grown);
 }
 
+/* Checks that arena allocations are 16-byte aligned and do not overlap. */
 static void allocations_are_aligned_and_disjoint(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
@@ -55,6 +57,7 @@ static void allocations_are_aligned_and_disjoint(void **state) {
     assert_int_equal(a.used, 0);
 }
 
+/* Checks that an arena never exceeds its budget (64 MiB by default), and rejects sizes that would overflow. */
 static void budget_is_exact(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 10000);
@@ -91,6 +94,7 @@ static void tiny_budget_still_serves(void **state) {
     kl_arena_deinit(&zero);
 }
 
+/* Checks the arena's helpers for copying, formatting and zeroed allocation. */
 static void copies_and_texts(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
@@ -108,6 +112,7 @@ static void copies_and_texts(void **state) {
     kl_arena_deinit(&a);
 }
 
+/* Checks that a reset frees everything except one small chunk, which the next allocation reuses. */
 static void reset_keeps_one_small_chunk(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
@@ -137,6 +142,7 @@ static void a_mark_gives_back_in_the_same_chunk(void **state) {
     kl_arena_deinit(&a);
 }
 
+/* Checks that repeatedly allocating and rewinding to a mark does not grow the arena. */
 static void a_loop_with_a_mark_stays_in_the_same_memory(void **state) {
     static const size_t sizes[] = {10, 3000, 5000, 70000, 2000000};
     for (size_t k = 0; k < KL_LEN(sizes); k++) {
@@ -164,8 +170,8 @@ static void a_loop_with_a_mark_stays_in_the_same_memory(void **state) {
     }
 }
 
-/* A large block made after the mark, in the chunk of the mark, goes although newer chunks lie above
- * it. */
+/* Checks that a rewind frees a large block that was allocated while the mark's chunk was current, even if newer chunks
+ * were added afterwards. */
 static void a_rewind_over_chunks_frees_large_blocks(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
@@ -177,7 +183,7 @@ static void a_rewind_over_chunks_frees_large_blocks(void **state) {
         assert_non_null(kl_arena_alloc(&a, 100));
     }
     kl_arena_rewind(&a, mark);
-    assert_true(a.used <= before + 8192); /* one small chunk may stay */
+    assert_true(a.used <= before + 8192); /* the arena may keep one small chunk */
     kl_arena_deinit(&a);
 }
 
@@ -195,8 +201,7 @@ static void a_mark_of_the_empty_arena(void **state) {
     kl_arena_deinit(&a);
 }
 
-/* A stack of marks against a model: what lies below a mark keeps its contents whatever is rewound
- * above it. */
+/* Checks with a random stack of marks that a rewind preserves everything that was allocated before the mark. */
 static void nested_marks_keep_what_is_below(void **state) {
     struct level {
         struct kl_arena_mark mark;

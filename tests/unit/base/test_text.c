@@ -1,5 +1,5 @@
-/* UTF-8, hex, base64, numbers, gzip, times: known values, random round trips, refusal of every
- * second spelling. */
+/* Tests UTF-8, hex, base64, number parsing, gzip and timestamps with known values, random round trips, and
+ * non-canonical input that must be rejected. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+/* Checks that every code point round-trips through UTF-8, and that invalid code points become U+FFFD. */
 static void every_code_point_round_trips(void **state) {
     struct kl_buf b = {0};
     for (uint32_t code = 0; code <= 0x10FFFF; code++) {
@@ -35,6 +36,7 @@ static void every_code_point_round_trips(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that overlong encodings, surrogates, and truncated or out-of-range sequences are invalid UTF-8. */
 static void invalid_utf8_is_seen(void **state) {
     static const char *const bad[] = {"\x80", "\xbf", "\xc0\x80", "\xc1\xbf", "\xc3", "\xe0\x80\x80", "\xe0\x9f\xbf",
         "\xed\xa0\x80", "\xed\xbf\xbf", "\xf0\x8f\xbf\xbf", "\xf4\x90\x80\x80", "\xf5\x80\x80\x80", "\xff", "\xfe",
@@ -91,6 +93,7 @@ static void base64_known_values(void **state) {
     check_base64("\xfb\xff\xfe", "+//+", "-__-");
 }
 
+/* Checks that invalid or non-canonical base64 is rejected, and leaves the output buffer unchanged. */
 static void base64_refuses(void **state) {
     struct kl_buf b = {0};
     kl_buf_puts(&b, "kept");
@@ -119,6 +122,7 @@ static void parts_of_addresses(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks hex encoding and decoding, including invalid input and a full output buffer. */
 static void hex_both_ways(void **state) {
     struct kl_buf b = {0};
     kl_hex_encode(&b, KL_S("\x00\xde\xad\xBE\xEF"));
@@ -138,6 +142,7 @@ static void hex_both_ways(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that random bytes round-trip through base64, base64url and hex. */
 static void random_bytes_round_trip(void **state) {
     for (int i = 0; i < 500; i++) {
         char bytes[100];
@@ -159,6 +164,7 @@ static void random_bytes_round_trip(void **state) {
     }
 }
 
+/* Checks integer parsing at the limits of the range, and that a failed parse leaves the output unchanged. */
 static void integers(void **state) {
     int64_t i = 7;
     uint64_t u = 7;
@@ -182,6 +188,7 @@ static void integers(void **state) {
     assert_true(i == 7 && u == 7);
 }
 
+/* Checks which strings parse as doubles, and that a failed parse leaves the output unchanged. */
 static void doubles(void **state) {
     static const struct {
         const char *text;
@@ -208,6 +215,7 @@ static void doubles(void **state) {
     assert_false(kl_parse_double(kl_slice(digits, sizeof digits), &v));
 }
 
+/* Checks that gzip round-trips, and that decompression fails cleanly if the output buffer is too small. */
 static void gzip_round_trips(void **state) {
     static const size_t sizes[] = {0, 1, 100, 65536, 300000};
     for (size_t i = 0; i < KL_LEN(sizes) * 2; i++) {
@@ -257,6 +265,7 @@ static void gzip_output_limit_is_exact(void **state) {
     kl_buf_deinit(&less);
 }
 
+/* Checks that gunzip rejects truncation, a wrong checksum and trailing bytes, but accepts concatenated streams. */
 static void gunzip_refuses_damage(void **state) {
     struct kl_buf packed = {0}, out = {0};
     assert_int_equal(kl_gzip(KL_S("hello hello hello hello"), &packed), KL_OK);
@@ -264,7 +273,7 @@ static void gunzip_refuses_damage(void **state) {
         assert_int_equal(kl_gunzip(kl_slice(packed.data, n), &out), KL_E_INVALID_INPUT);
         assert_int_equal(out.len, 0);
     }
-    packed.data[packed.len - 6] ^= 1; /* the checksum */
+    packed.data[packed.len - 6] ^= 1; /* corrupt the checksum */
     assert_int_equal(kl_gunzip(kl_buf_view(&packed), &out), KL_E_INVALID_INPUT);
     packed.data[packed.len - 6] ^= 1;
     size_t one = packed.len;
@@ -287,6 +296,7 @@ static void expect_time(int64_t us, const char *expected) {
     kl_buf_deinit(&b);
 }
 
+/* Checks RFC 3339 formatting against known values and against gmtime_r. */
 static void times(void **state) {
     expect_time(0, "1970-01-01T00:00:00+00:00");
     expect_time(1767261600123456, "2026-01-01T10:00:00.123456+00:00");
@@ -311,6 +321,7 @@ static void times(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks the comparison, trimming, edit distance and hashing of slices. */
 static void slices(void **state) {
     assert_true(kl_slice_cmp(KL_S("a"), KL_S("ab")) < 0);
     assert_true(kl_slice_cmp(KL_S("\x80"), KL_S("a")) > 0);

@@ -1,5 +1,5 @@
-/* Stores that misbehave: a small HTTP server answers each request with the next of the answers that the test wrote
- * down, as bytes, and remembers what it was asked. */
+/* Tests how the client handles a misbehaving object store. A fake HTTP server replies to each request with the next
+ * response that the test has scripted as raw bytes, and records the request lines. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -22,32 +22,34 @@
 
 struct answer {
     const char *text;
-    int64_t silent_ms; /* before it closes, having said so much */
+    int64_t silent_ms; /* time to keep the connection open and silent after sending the text */
 };
 
 static struct {
     int fd;
     int port;
     pthread_t thread;
-    const struct answer *answers; /* the last one is given to all further requests */
+    const struct answer *answers; /* scripted responses; the last one is repeated for all further requests */
     size_t n_answers;
     _Atomic size_t n_requests;
-    char requests[REQUESTS_MAX][400]; /* first lines */
+    char requests[REQUESTS_MAX][400]; /* first line of each request received */
     atomic_bool stop;
 } server;
 
 static struct kl_blob *store;
 static struct kl_err err;
 
-/* ---- the server ---- */
+/* ---- the fake server ---- */
 
 static void sleep_ms(int64_t ms) {
     for (; ms > 0 && !atomic_load(&server.stop); ms -= 10) {
-        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL); /* or until the test ends */
+        /* sleep in short steps, to stop early when the test ends */
+        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL);
     }
 }
 
-/* Reads headers and body, so that closing does not reset the connection. */
+/* Reads a whole request, so that closing the socket does not reset the connection, and copies its first line to `line`.
+ * Returns false if the connection closes early. */
 static bool read_request(int fd, char *line, size_t size) {
     static char text[1 << 20];
     size_t n = 0;
@@ -143,7 +145,7 @@ static enum kl_rc get(struct kl_buf *got, const struct kl_blob_range *range) {
     return kl_blob_get(store, "a", range, got, NULL, &err);
 }
 
-/* ---- what may pass is tried again ---- */
+/* ---- transient errors are retried ---- */
 
 static void outlives_errors(void **state) {
     ANSWERS(
@@ -161,7 +163,7 @@ static void waits_as_long_as_told(void **state) {
     assert_true(kl_clock_mono_ms() - start_ms >= 1000);
 }
 
-/* A shortened answer leaves nothing behind, neither in a buffer nor in a file. */
+/* Checks that a truncated response is retried, and that its partial data remains in neither the buffer nor the file. */
 static void reads_again_what_was_cut(void **state) {
     ANSWERS(SAY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong and cut"), SAY(HELLO),
         SAY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong again"), SAY(HELLO));
@@ -195,7 +197,7 @@ static void gives_up_in_the_end(void **state) {
     kl_buf_deinit(&got);
 }
 
-/* ---- what would be the same again is not ---- */
+/* ---- permanent errors are not retried ---- */
 
 static void asks_once_when_refused(void **state) {
     ANSWERS(SAY(XML("403 No", "<Error><Code>AccessDenied</Code><Message>no &lt;way&gt; &#8364;\nmore"
@@ -261,7 +263,7 @@ static void reads_no_foreign_listing(void **state) {
     assert_int_equal(kl_blob_list(store, "p/", &v, NULL, &err), KL_E_IO);
 }
 
-/* ---- giving up when told ---- */
+/* ---- deadlines and cancellation ---- */
 
 static void keeps_the_deadline(void **state) {
     ANSWERS({"", 5000});
@@ -298,7 +300,7 @@ static void stops_when_cancelled(void **state) {
     pthread_join(thread, NULL);
 }
 
-/* ---- uploads in parts ---- */
+/* ---- multipart uploads ---- */
 
 #define BEGUN XML("200 OK", "<R><UploadId>u/1</UploadId></R>")
 #define PART "HTTP/1.1 200 OK\r\nETag: \"e\"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
@@ -321,7 +323,7 @@ static void hears_a_late_error(void **state) {
     assert_int_equal(server.n_requests, 6);
 }
 
-/* The parts were joined, and the answer that said so was lost. */
+/* Checks that an upload succeeds if the store completed it, but the response to the completion request was lost. */
 static void knows_an_upload_that_was_done(void **state) {
     ANSWERS(SAY(BEGUN), SAY(PART), SAY(PART), SAY(PART), SAY(""), SAY(XML("404 No", "")),
         SAY("HTTP/1.1 200 OK\r\nContent-Length: 2500\r\nConnection: close\r\n\r\n"));

@@ -1,5 +1,5 @@
-/* What needs no other machine: a folder under hostile conditions, credentials at rest, the texts of a storage,
- * signatures against published examples. */
+/* Blob store tests that need no remote service: a filesystem store under adverse conditions, encryption of credentials,
+ * parsing of storage options, and request signatures checked against published examples. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -59,8 +59,9 @@ static int entries(const char *path) {
     return n - 2;
 }
 
-/* ---- a folder ---- */
+/* ---- filesystem store ---- */
 
+/* Checks that no operation follows a symbolic link out of the base directory. */
 static void never_leaves_its_folder(void **state) {
     struct kl_buf got = {0};
     assert_int_equal(kl_dir_make(DIR_PATH "/outside", 0700, &err), KL_OK);
@@ -94,7 +95,8 @@ static int listed(void) {
     return n;
 }
 
-/* Half a file is no object, and goes with the next start; one that somebody writes stays. */
+/* Checks that a partial temporary file is not listed, and that the first write after reopening deletes it. A temporary
+ * file that a writer has locked is kept. */
 static void clears_up_after_a_crash(void **state) {
     struct kl_blob *second;
     struct kl_blob_config c = {.type = KL_BLOB_FILESYSTEM, .name = "test", .base = BASE};
@@ -105,17 +107,17 @@ static void clears_up_after_a_crash(void **state) {
     assert_int_equal(flock(fd, LOCK_EX), 0);
     assert_int_equal(listed(), 1);
     assert_int_equal(kl_blob_open(&c, &second, &err), KL_OK);
-    assert_int_equal(entries(TEMPS), 2); /* who only looks changes nothing */
+    assert_int_equal(entries(TEMPS), 2); /* opening the store does not delete anything yet */
     assert_int_equal(kl_blob_put(second, "a/b/c", KL_S("x"), NULL, &err), KL_OK);
     kl_blob_close(second);
     assert_int_equal(entries(TEMPS), 1);
     close(fd);
     assert_int_equal(kl_blob_delete_prefix(store, "a/", NULL, NULL, &err), KL_OK);
     assert_int_equal(entries(TEMPS), 0);
-    assert_int_equal(entries(BASE), 1); /* no empty folders but that one */
+    assert_int_equal(entries(BASE), 1); /* empty directories are removed, except the one for temporary files */
 }
 
-/* Whatever fails, there is the old object or the new one, and nothing else. */
+/* Checks that a failed write leaves either the old or the new object, and no other file. */
 static void replaces_whole_or_not(void **state) {
     static const char *const faults[] = {"blob.fs.write:1", "blob.fs.sync:1", "blob.fs.sync:2"};
     assert_int_equal(put("a/x", "old"), KL_OK);
@@ -123,7 +125,7 @@ static void replaces_whole_or_not(void **state) {
         kl_fault_set(faults[i]);
         assert_int_equal(put("a/x", "new"), KL_E_IO);
         kl_fault_set(NULL);
-        expect("a/x", i < 2 ? "old" : "new"); /* the last is after the rename */
+        expect("a/x", i < 2 ? "old" : "new"); /* the last fault occurs after the rename */
         assert_int_equal(entries(BASE "/a"), 1);
     }
     kl_fault_set("blob.sink.write:1");
@@ -141,7 +143,7 @@ static void *churn(void *ctx) {
     return NULL;
 }
 
-/* One thread removes the folder that it emptied while the other puts a file there. */
+/* Checks that a write succeeds while another thread removes the same directory because it has become empty. */
 static void survives_folders_that_go(void **state) {
     static char paths[2][20] = {"deep/er/one", "deep/er/two"};
     pthread_t threads[2];
@@ -156,7 +158,7 @@ static void survives_folders_that_go(void **state) {
     assert_int_equal(entries(BASE), 1);
 }
 
-/* ---- credentials at rest ---- */
+/* ---- encryption of credentials ---- */
 
 static void seals_for_one_storage(void **state) {
     static const char clear[] = "{\"secret_access_key\":\"wJalrXUtnFEMI\"}";
@@ -178,7 +180,7 @@ static void opens_nothing_that_was_changed(void **state) {
     for (size_t i = 0; i < strlen(sealed); i++) {
         text[i] ^= 1;
         enum kl_rc rc = kl_blob_unseal(SECRET, "a", text, &arena, &got, &err);
-        /* only the bits that base64 leaves over may differ */
+        /* Unsealing may succeed only if the flipped bit is an unused bit of the base64 encoding. */
         assert_true(rc == KL_E_INVALID_CREDENTIALS || strcmp(got, "{}") == 0);
         text[i] ^= 1;
     }
@@ -186,7 +188,7 @@ static void opens_nothing_that_was_changed(void **state) {
     assert_int_equal(kl_blob_unseal(SECRET, "a", "", &arena, &got, &err), KL_E_INVALID_CREDENTIALS);
 }
 
-/* ---- a storage's texts ---- */
+/* ---- storage options ---- */
 
 #define S3_KEYS "{\"access_key_id\":\"i\",\"secret_access_key\":\"k\"}"
 
@@ -198,6 +200,7 @@ static enum kl_rc open_texts(struct kl_blob_texts t, struct kl_blob **ret) {
     return kl_blob_open(&c, ret, &err);
 }
 
+/* Checks the origin, root path and key prefix that are derived from the options of each storage type. */
 static void finds_the_place(void **state) {
     static const struct {
         struct kl_blob_texts texts;
@@ -236,6 +239,7 @@ static void finds_the_place(void **state) {
     }
 }
 
+/* Checks that invalid storage options are rejected with a message that names the problem. */
 static void refuses_texts(void **state) {
     static const struct {
         struct kl_blob_texts texts;
@@ -278,6 +282,7 @@ static void refuses_texts(void **state) {
 
 /* ---- signatures ---- */
 
+/* Signs an S3 GET request with one or two query parameters (`more` may be NULL), and checks its signature. */
 static void check_signature(
     const char *name, const char *value, const char *more, const char *more_value, const char *signature) {
     const struct kl_blob_config c = {.type = KL_BLOB_S3,
@@ -301,7 +306,7 @@ static void check_signature(
     kl_blob_close(b);
 }
 
-/* From "Signature Calculations for the Authorization Header" in Amazon's documentation of S3. */
+/* Checks the examples from "Signature Calculations for the Authorization Header" in the Amazon S3 documentation. */
 static void signs_as_published(void **state) {
     check_signature("lifecycle", "", NULL, NULL, "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543");
     check_signature("prefix", "J", "max-keys", "2", "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7");

@@ -1,11 +1,11 @@
-/* What every store promises, whatever its kind: one suite, against a folder by default, or against the store that the
- * environment names, with the texts of CREATE STORAGE:
+/* Conformance suite for all types of blob store. It runs against a local directory by default, or against the store
+ * that these environment variables describe with the options of CREATE STORAGE:
  *
- *   KALAMDB_TEST_STORAGE_TYPE=s3 KALAMDB_TEST_STORAGE_BASE=bucket/folder
+ *   KALAMDB_TEST_STORAGE_TYPE=s3 KALAMDB_TEST_STORAGE_BASE=bucket/prefix
  *   KALAMDB_TEST_STORAGE_CREDENTIALS='{"access_key_id":…}' KALAMDB_TEST_STORAGE_CONFIG='{"endpoint":…}'
  *
- * KALAMDB_TEST_STORAGE_SKIP names one test to leave out. The suite works below a folder of its own and
- * removes it. */
+ * KALAMDB_TEST_STORAGE_SKIP names one test to skip. The suite writes under a random prefix, and deletes those objects
+ * at the end. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -21,12 +21,12 @@
 #include <unistd.h>
 
 #define DIR_PATH KL_TEST_TMP "/test_store"
-#define PART_BYTES ((uint64_t)5 << 20) /* the smallest that S3 takes */
-#define MANY 1100                      /* more than a page of a listing */
+#define PART_BYTES ((uint64_t)5 << 20) /* the smallest part size that S3 accepts */
+#define MANY 1100                      /* more objects than fit on one page of a listing */
 
 static struct kl_blob *store;
-static struct kl_err err; /* of the call before */
-static char root[64];     /* ends in '/' */
+static struct kl_err err; /* error of the most recent call */
+static char root[64];     /* prefix of all objects of this run; ends in '/' */
 
 static const char *at(const char *path) {
     static char text[4][1000];
@@ -43,6 +43,7 @@ static const char *at(const char *path) {
         }                                                                                                              \
     } while (0)
 
+/* Opens the store that the environment selects, and picks a random prefix for this run. Returns 0. */
 static int open_store(void **state) {
     const char *type = getenv("KALAMDB_TEST_STORAGE_TYPE");
     struct kl_blob_texts t = {.id = "test",
@@ -98,6 +99,7 @@ static void keeps_what_is_put(void **state) {
     }
 }
 
+/* Checks reads of byte ranges, including ranges that extend or start past the end of the object. */
 static void reads_ranges(void **state) {
     static const char text[] = "0123456789";
     static const struct {
@@ -116,7 +118,7 @@ static void reads_ranges(void **state) {
     kl_buf_deinit(&got);
 }
 
-/* Names that signatures, addresses and XML write in three different ways. */
+/* Object names that need different escaping in signatures, URLs and XML. */
 static const char *const names[] = {"plain", "with space", "a=b&c=d", "plus+plus", "50%", "%2F", "quo'te\"s",
     "<tag>&amp;", "semi;colon,comma", "tilde~!*()", "Übergröße/数据/данные", "date=2026-01-01/part-0.parquet",
     "a/.hidden", "hash#mark?query", "at@colon:$"};
@@ -139,6 +141,7 @@ static enum kl_rc note_name(void *ctx, const struct kl_blob_item *item, struct k
     return KL_OK;
 }
 
+/* Checks that objects with special characters in their names can be written, read and listed. */
 static void takes_any_name(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
@@ -165,7 +168,7 @@ static enum kl_rc count(void *ctx, const struct kl_blob_item *item, struct kl_er
     return ++*n == 3 ? KL_E_END : KL_OK;
 }
 
-/* "a/" is neither "ab/" nor "a" itself. */
+/* Checks that listing or deleting the prefix "a/" does not affect objects under "ab/". */
 static void keeps_prefixes_apart(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
@@ -193,6 +196,7 @@ static void keeps_prefixes_apart(void **state) {
     assert_int_equal(l.n, 0);
 }
 
+/* Checks listing and deleting a prefix that has more objects than fit on one page. */
 static void lists_more_than_a_page(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
@@ -227,7 +231,8 @@ static void misses_what_is_not_there(void **state) {
     kl_buf_deinit(&got);
 }
 
-/* Two whole parts and a bit, from a file and from memory; exactly one part; replaced by something small. */
+/* Checks multipart uploads of slightly more than two parts from a file and from memory, an upload of exactly one part,
+ * and replacing a large object with a small one. */
 static void uploads_in_parts(void **state) {
     size_t n = 2 * PART_BYTES + 12345;
     kl_autofree char *content = make_content(n);
@@ -251,6 +256,7 @@ static void uploads_in_parts(void **state) {
     expect(at("large"), NULL, KL_S("small"));
 }
 
+/* Thread function: repeatedly writes, reads and deletes objects. Returns NULL on success and `ctx` on failure. */
 static void *put_and_get(void *ctx) {
     unsigned number = *(unsigned *)ctx;
     for (int i = 0; i < 20; i++) {
@@ -305,7 +311,7 @@ static void refuses_paths(void **state) {
     assert_int_equal(kl_blob_delete_prefix(store, "../", NULL, NULL, &err), KL_E_INVALID_INPUT);
 }
 
-/* Nothing waits for a pipe, or writes into what a link leads to. */
+/* Checks that writing a storage marker neither blocks on an existing FIFO nor follows an existing symbolic link. */
 static void takes_a_mark_that_is_there(void **state) {
     if (getenv("KALAMDB_TEST_STORAGE_TYPE") != NULL) {
         return;

@@ -1,4 +1,5 @@
-/* What the catalog's tests share: a store in a fresh folder, and short forms of the calls. */
+/* Shared fixture of the catalog tests: a store and catalog in a new temporary directory, and shorthands for catalog
+ * changes. The shorthands leave their error in world.err. */
 #ifndef KL_TEST_CATALOG_HELPER_H
 #define KL_TEST_CATALOG_HELPER_H
 
@@ -31,11 +32,13 @@ struct world {
 };
 static struct world world;
 
+/* Opens the store at world.path and creates the fixture's batch, without opening the catalog. */
 static inline void world_open_store(void) {
     OK(kl_store_open(&(struct kl_store_options){.path = world.path}, &world.store, &world.err));
     world.batch = kl_batch_new(world.store);
 }
 
+/* Opens the store and the catalog. A new store is initialized with 8 user shards. */
 static inline void world_open(void) {
     world_open_store();
     OK(kl_catalog_init_store(world.batch, 8, &world.err));
@@ -44,6 +47,7 @@ static inline void world_open(void) {
     OK(kl_catalog_open(world.store, &world.catalog, &world.err));
 }
 
+/* Closes the catalog, the batch and the store. The files stay on disk. */
 static inline void world_close(void) {
     kl_catalog_close(world.catalog);
     world.catalog = NULL;
@@ -51,12 +55,14 @@ static inline void world_close(void) {
     kl_store_close(world.store);
 }
 
+/* Deletes the fixture's directory. */
 static inline void world_remove(void) {
     char command[600];
     snprintf(command, sizeof(command), "rm -rf '%s'", world.path);
     assert_int_equal(system(command), 0);
 }
 
+/* Sets up a test: opens a store and a catalog in a new temporary directory. Returns 0. */
 static inline int world_setup(void **state) {
     (void)state;
     memset(&world, 0, sizeof(world));
@@ -66,6 +72,7 @@ static inline int world_setup(void **state) {
     return 0;
 }
 
+/* Tears down a test: closes and deletes the store. Returns 0. */
 static inline int world_teardown(void **state) {
     (void)state;
     world_close();
@@ -73,7 +80,7 @@ static inline int world_teardown(void **state) {
     return 0;
 }
 
-/* Commits when rc is KL_OK, else gives the change up. Returns rc. */
+/* Commits and publishes the current catalog change if rc is KL_OK, and aborts it otherwise. Returns rc. */
 static inline enum kl_rc change_end(enum kl_rc rc) {
     if (rc == KL_OK) {
         OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
@@ -86,15 +93,20 @@ static inline enum kl_rc change_end(enum kl_rc rc) {
 }
 #define CHANGE(expr) (kl_catalog_begin(world.catalog, world.batch, NULL), kl_err_clear(&world.err), change_end(expr))
 
+/* Creates a namespace and commits the change. Returns the result code. */
 static inline enum kl_rc make_ns(const char *name) {
     return CHANGE(kl_cat_create_namespace(world.catalog, kl_slice_str(name), 1000, &world.err));
 }
 
+/* Returns a column definition. pk_pos is the 1-based position in the primary key, or 0 for a nullable non-key
+ * column. */
 static inline struct kl_column_def col(const char *name, struct kl_type type, int pk_pos) {
     return (struct kl_column_def){
         .name = kl_slice_str(name), .type = type, .nullable = pk_pos == 0, .pk_pos = (uint8_t)pk_pos};
 }
 
+/* Creates a table with the given type and columns, and commits the change. Returns the result code. ret_id may be
+ * NULL. */
 static inline enum kl_rc make_table_of(enum kl_table_type type, const char *ns, const char *name,
     const struct kl_column_def *cols, size_t n, uint32_t *ret_id) {
     struct kl_table_def def = {
@@ -108,11 +120,14 @@ static inline enum kl_rc make_table_of(enum kl_table_type type, const char *ns, 
     return rc;
 }
 
+/* Creates a USER table (id BIGINT PRIMARY KEY, body TEXT). Returns the result code. ret_id may be NULL. */
 static inline enum kl_rc make_table(const char *ns, const char *name, uint32_t *ret_id) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("body", KL_TYPE(TEXT), 0)};
     return make_table_of(KL_TABLE_USER, ns, name, cols, 2, ret_id);
 }
 
+/* Alters a table and commits the change. Returns the result code, and the schema version in ret_version unless that is
+ * NULL. */
 static inline enum kl_rc alter(const char *ns, const char *name, const struct kl_alter *what, uint32_t *ret_version) {
     uint32_t version = 0;
     enum kl_rc rc = CHANGE(
@@ -123,17 +138,23 @@ static inline enum kl_rc alter(const char *ns, const char *name, const struct kl
     return rc;
 }
 
+/* Returns an ALTER TABLE operation that adds a nullable column. */
 static inline struct kl_alter alter_add(const char *name, struct kl_type type) {
     return (struct kl_alter){.op = KL_ALTER_ADD, .add = col(name, type, 0), .missing = kl_val_null(type.id)};
 }
+
+/* Returns an ALTER TABLE operation that drops a column. */
 static inline struct kl_alter alter_drop(const char *name) {
     return (struct kl_alter){.op = KL_ALTER_DROP, .column = kl_slice_str(name)};
 }
+
+/* Returns an ALTER TABLE operation that renames a column. */
 static inline struct kl_alter alter_rename(const char *from, const char *to) {
     return (struct kl_alter){.op = KL_ALTER_RENAME, .column = kl_slice_str(from), .new_name = kl_slice_str(to)};
 }
 
-/* A counted table out of the newest snapshot, NULL when there is none. */
+/* Returns a table from the latest catalog snapshot, or NULL if it does not exist. The caller must call
+ * kl_table_unref. */
 static inline struct kl_table *get_table(const char *ns, const char *name) {
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(ns), kl_slice_str(name));
@@ -144,6 +165,7 @@ static inline struct kl_table *get_table(const char *ns, const char *name) {
     return t;
 }
 
+/* Asserts that the most recent error has exactly this message. */
 static inline void assert_err(const char *text) { assert_string_equal(world.err.msg, text); }
 
 #endif

@@ -1,6 +1,7 @@
-/* Namespaces, tables and their versions: what each change does, refuses, and leaves on disk. */
+/* Tests changes to namespaces and tables: their effects, their errors, and what survives a restart. */
 #include "helper.h"
 
+/* Checks the namespaces and system tables of a new catalog, including their aliases and sort order. */
 static void boot(void **state) {
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     const char *expected[] = {"dba", "default", "information_schema", "system"};
@@ -34,6 +35,7 @@ static void boot(void **state) {
     assert_int_equal(kl_catalog_user_shards(world.catalog), 8);
 }
 
+/* Checks creating and dropping namespaces. Dropping a namespace also drops its tables. */
 static void namespaces(void **state) {
     assert_int_equal(make_ns("app"), KL_OK);
     assert_int_equal(make_ns("app"), KL_E_EXISTS);
@@ -62,7 +64,7 @@ static void namespaces(void **state) {
     assert_false(kl_cat_diff(before, after, &d));
     kl_cat_release(after);
     assert_null(get_table("app", "a"));
-    /* who held the old snapshot still sees the old world */
+    /* A snapshot that was acquired before the drop is unchanged. */
     assert_non_null(kl_cat_table(before, KL_S("app"), KL_S("a")));
     assert_int_equal(kl_cat_namespace(before, KL_S("app"))->n_tables, 2);
     kl_cat_release(before);
@@ -75,6 +77,7 @@ static void namespaces(void **state) {
     kl_cat_release(cat);
 }
 
+/* Checks that namespace options must be a JSON object, are merged with existing options, and survive a restart. */
 static void namespace_options(void **state) {
     assert_int_equal(make_ns("app"), KL_OK);
     assert_int_equal(
@@ -101,6 +104,7 @@ static void namespace_options(void **state) {
     kl_cat_release(cat);
 }
 
+/* Fills `cols` with 12 columns of various types and defaults, and returns a table definition that uses them. */
 static struct kl_table_def full_def(struct kl_column_def *cols) {
     static const float vector[3] = {1, 2, 3};
     cols[0] = col("a", KL_TYPE(TEXT), 2);
@@ -112,8 +116,8 @@ static struct kl_table_def full_def(struct kl_column_def *cols) {
     cols[3].def = (struct kl_default){
         .kind = KL_DEFAULT_LITERAL, .value = kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
     cols[4] = col("e", KL_TYPE(SMALLINT), 0);
-    cols[4].def =
-        (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(-7)}; /* of another integer type */
+    /* the literal's integer type differs from the column's */
+    cols[4].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(-7)};
     cols[5] = col("f", KL_TYPE(BOOLEAN), 0);
     cols[5].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_bool(true)};
     cols[6] = col("g", KL_TYPE(UUID), 0);
@@ -138,6 +142,7 @@ static struct kl_table_def full_def(struct kl_column_def *cols) {
         .options = {.access = KL_ACCESS_PUBLIC, .flush_rows = 5, .flush_interval_s = 60}};
 }
 
+/* Checks that a new table matches its definition, both immediately and after a restart. */
 static void create_round_trip(void **state) {
     struct kl_column_def cols[12];
     struct kl_table_def def = full_def(cols);
@@ -193,6 +198,7 @@ static enum kl_rc make(struct kl_table_def def) {
     return CHANGE(kl_cat_create_table(world.catalog, &def, 1, &id, &world.err));
 }
 
+/* Checks the errors for invalid table definitions. */
 static void create_refusals(void **state) {
     struct kl_column_def c[9];
     for (int i = 0; i < 9; i++) {
@@ -245,7 +251,7 @@ static void create_refusals(void **state) {
     assert_int_equal(make(def), KL_OK);
     assert_int_equal(make(def), KL_E_EXISTS);
     assert_err("Already exists: Table default.t already exists");
-    /* no refusal left anything behind */
+    /* None of the rejected definitions changed the catalog. */
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     assert_int_equal(kl_cat_n_tables(cat), KL_SYS_COUNT + 1);
     assert_int_equal(kl_cat_version(cat), 2);
@@ -253,6 +259,7 @@ static void create_refusals(void **state) {
     kl_cat_release(cat);
 }
 
+/* Checks the errors for invalid ALTER TABLE operations, and that they create no schema version. */
 static void alter_refusals(void **state) {
     assert_int_equal(make_table("default", "t", NULL), KL_OK);
     uint32_t version;
@@ -294,6 +301,7 @@ static void alter_refusals(void **state) {
     kl_table_unref(t);
 }
 
+/* Checks that only an actual change of the access level creates a schema version, and that it survives a restart. */
 static void access_level(void **state) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     uint32_t version;
@@ -323,14 +331,15 @@ static void ids_are_never_used_twice(void **state) {
     assert_err("Not found: Table 'zz' not found in namespace 'default'");
 }
 
-/* A change whose commit fails is as if it had never been asked for. */
+/* Checks that an aborted change leaves no trace in the catalog. */
 static void abort_leaves_nothing(void **state) {
     uint32_t id;
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     struct kl_table_def def = {.ns = KL_S("new"), .name = KL_S("t"), .type = KL_TABLE_USER, .cols = cols, .n_cols = 1};
     OK(kl_catalog_begin(world.catalog, world.batch, &world.err));
     OK(kl_cat_create_namespace(world.catalog, KL_S("new"), 1, &world.err));
-    OK(kl_cat_create_table(world.catalog, &def, 1, &id, &world.err)); /* sees the namespace of the same change */
+    /* uses the namespace created earlier in the same change */
+    OK(kl_cat_create_table(world.catalog, &def, 1, &id, &world.err));
     kl_catalog_abort(world.catalog);
     kl_batch_clear(world.batch);
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
@@ -340,6 +349,7 @@ static void abort_leaves_nothing(void **state) {
     assert_int_equal(make_ns("new"), KL_OK);
 }
 
+/* Checks that SHARED tables map to the shared shard, and that users are spread over all user shards. */
 static void scopes(void **state) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     assert_int_equal(make_table_of(KL_TABLE_SHARED, "default", "s", cols, 1, NULL), KL_OK);
@@ -363,7 +373,7 @@ static void scopes(void **state) {
     for (int i = 0; i < 8; i++) {
         assert_true(seen[i]);
     }
-    /* where rows lie on disk hangs on this: it may never change */
+    /* The location of stored rows depends on this hash, so these values must never change. */
     assert_int_equal(kl_shard_of_user(KL_S("alice"), 1), KL_SHARD_USER0);
     assert_int_equal(kl_shard_of_user(KL_S("alice"), 1000), KL_SHARD_USER0 + 80);
     kl_table_unref(s);
@@ -377,6 +387,7 @@ static char *json_of(const struct kl_table *t, size_t version) {
     return b.data;
 }
 
+/* Checks the JSON descriptions of columns and table options, and the SQL text of defaults. */
 static void texts(void **state) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("n", KL_TYPE(BIGINT), 0),
         col("s", (struct kl_type){.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, 0)};

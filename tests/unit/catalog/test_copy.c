@@ -1,4 +1,5 @@
-/* Definitions that go through a record into another place: all their versions, other ids. */
+/* Tests restoring definitions from their encoded records: all schema versions are preserved, and new ids are
+ * assigned. */
 #include "helper.h"
 
 static struct kl_slice S(const char *s) {
@@ -16,6 +17,7 @@ copy_of(const char *name) {
     return copy;
 }
 
+/* Checks that a restored table gets new ids, and keeps its schema versions and its completed indexes. */
 static void tables(void **state) {
     struct kl_slice body = S("body");
     struct kl_index_def ready = {.name = S("ready"), .cols = &body, .n_cols = 1},
@@ -51,7 +53,8 @@ static void tables(void **state) {
     assert_true(id > first + 1);
 }
 
-/* Under another name its indexes get others too, however long that is. */
+/* Checks that restoring a table under a new name also gives its indexes distinct new names, even if the name has the
+ * maximum length. */
 static void renamed_tables(void **state) {
     static const char longest[] = "a234567890123456789012345678901234567890123456789012345678901234";
     static const char *const given[] = {"t_body_idx", "by_body"}, *const short_names[] = {
@@ -81,6 +84,8 @@ static void renamed_tables(void **state) {
     kl_table_unref(copy);
 }
 
+/* Checks restoring a namespace over an existing one and as a new one, and that invalid and system names are
+ * rejected. */
 static void namespaces(void **state) {
     struct kl_namespace ns = {.name = "app", .options_json = "{\"a\":1}", .created_us = 7};
     struct kl_buf rec = {0};
@@ -101,7 +106,7 @@ static void namespaces(void **state) {
     kl_cat_release(cat);
 }
 
-/* The catalog of a moment, while it goes on. */
+/* Checks that the catalog can be read as of a store snapshot, unaffected by later changes. */
 static void at_a_snapshot(void **state) {
     struct kl_cat *then;
     OK(make_ns("app"));

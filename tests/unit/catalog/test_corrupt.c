@@ -1,5 +1,4 @@
-/* Damaged records are an error with words, never a crash, and never a table that is not what was
- * written. */
+/* Tests that corrupt catalog records produce an error message instead of a crash or an unusable table. */
 #include "helper.h"
 
 static void put_raw(struct kl_slice key, struct kl_slice value) {
@@ -9,7 +8,7 @@ static void put_raw(struct kl_slice key, struct kl_slice value) {
     kl_batch_clear(world.batch);
 }
 
-/* The one record whose key starts with this byte (and is longer than `longer_than`). */
+/* Appends the key and value of the last metadata record whose key starts with the byte `kind`. */
 static void read_raw(char kind, struct kl_buf *key, struct kl_buf *value) {
     struct kl_iter *it =
         kl_iter_new(world.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&kind, 1)});
@@ -20,12 +19,14 @@ static void read_raw(char kind, struct kl_buf *key, struct kl_buf *value) {
     kl_iter_free(it);
 }
 
+/* Opens and closes a second catalog on the store. Returns the result of opening it, and checks that a failure has a
+ * message. */
 static enum kl_rc try_open(void) {
     struct kl_catalog *c = NULL;
     kl_err_clear(&world.err);
     enum kl_rc rc = kl_catalog_open(world.store, &c, &world.err);
     if (rc == KL_OK) {
-        /* what was accepted must also be usable */
+        /* A catalog that opens without an error must also be usable. */
         struct kl_cat *cat = kl_catalog_acquire(c);
         struct kl_buf out = {0};
         for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -44,23 +45,25 @@ static enum kl_rc try_open(void) {
     return rc;
 }
 
+/* Corrupts the last record of the given kind in many different ways, and tries to open the catalog each time. Restores
+ * the record at the end. */
 static void damage_every_way(char kind) {
     struct kl_buf key = {0}, good = {0};
     read_raw(kind, &key, &good);
     kl_catalog_close(world.catalog);
     world.catalog = NULL;
     assert_int_equal(try_open(), KL_OK);
-    for (size_t cut = 0; cut < good.len; cut++) { /* every prefix */
+    for (size_t cut = 0; cut < good.len; cut++) { /* truncate the record to every shorter length */
         put_raw(kl_buf_view(&key), kl_slice(good.data, cut));
         assert_int_equal(try_open(), KL_E_CORRUPT);
     }
     struct kl_buf bad = {0};
     kl_buf_slice(&bad, kl_buf_view(&good));
-    kl_buf_putc(&bad, 0); /* a byte too many */
+    kl_buf_putc(&bad, 0); /* append one extra byte */
     put_raw(kl_buf_view(&key), kl_buf_view(&bad));
     assert_int_equal(try_open(), KL_E_CORRUPT);
     bad.len = good.len;
-    for (size_t i = 0; i < good.len; i++) { /* every byte, to its extremes and by single bits */
+    for (size_t i = 0; i < good.len; i++) { /* for each byte, flip all bits and then single bits */
         static const unsigned char flips[] = {0xff, 0x01, 0x80, 0x10};
         for (size_t f = 0; f < KL_LEN(flips); f++) {
             bad.data[i] = (char)(good.data[i] ^ flips[f]);
@@ -77,6 +80,7 @@ static void damage_every_way(char kind) {
     kl_buf_deinit(&good);
 }
 
+/* Checks corruption of a table record that has two schema versions and defaults of several types. */
 static void tables(void **state) {
     float vector[2] = {1, 2};
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1),
@@ -122,7 +126,8 @@ static void identity_lost(void **state) {
     OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     assert_int_equal(try_open(), KL_E_CORRUPT);
-    assert_int_equal(kl_catalog_init_store(world.batch, 8, &world.err), KL_E_CORRUPT); /* it is not an empty one */
+    /* the store is not reinitialized, because it is not empty */
+    assert_int_equal(kl_catalog_init_store(world.batch, 8, &world.err), KL_E_CORRUPT);
 }
 
 static void table_without_namespace(void **state) {
@@ -138,12 +143,13 @@ static void counter_damaged(void **state) {
     put_raw(KL_S("\x04next_table_id"), KL_S("\x01"));
     assert_int_equal(make_table("default", "t", NULL), KL_E_CORRUPT);
     put_raw(KL_S("\x04next_table_id"), KL_S("\x00\x00\x00\xf0\x00\x00\x00\x00"));
-    assert_int_equal(make_table("default", "t", NULL), KL_E_TOO_LARGE); /* that of a system relation */
+    /* the next id would be in the range of the system tables */
+    assert_int_equal(make_table("default", "t", NULL), KL_E_TOO_LARGE);
     put_raw(KL_S("\x04next_table_id"), KL_S("\xff\xff\xff\xff\xff\x00\x00\x00"));
     assert_int_equal(make_table("default", "t", NULL), KL_E_TOO_LARGE);
 }
 
-/* Nothing gets an id twice, whatever the store says. */
+/* Checks that a table id is never reused, even if the stored id counter is too low. */
 static void counter_too_low(void **state) {
     uint32_t first, second, third;
     OK(make_table("default", "a", &first));
@@ -161,10 +167,11 @@ static void shards_are_kept(void **state) {
     OK(kl_catalog_init_store(world.batch, 3, &world.err));
     assert_int_equal(kl_batch_count(world.batch), 0);
     OK(kl_catalog_open(world.store, &world.catalog, &world.err));
-    assert_int_equal(kl_catalog_user_shards(world.catalog), 8); /* of the data directory, not of the configuration */
+    /* the stored number of shards overrides the configured one */
+    assert_int_equal(kl_catalog_user_shards(world.catalog), 8);
 }
 
-/* The very first commit fails: nothing is half made, and the next start begins anew. */
+/* Checks that if the initial commit fails, the next start initializes the store from scratch. */
 static void first_commit_fails(void **state) {
     world_close();
     world_remove();
@@ -181,7 +188,8 @@ static void first_commit_fails(void **state) {
     kl_cat_release(cat);
 }
 
-/* A commit that fails takes its change with it, and a failed store takes no other. */
+/* Checks that a change is discarded if its commit fails, and that the failed store rejects changes until it is
+ * reopened. */
 static void commit_fails(void **state) {
     OK(kl_catalog_begin(world.catalog, world.batch, &world.err));
     OK(kl_cat_create_namespace(world.catalog, KL_S("app"), 1, &world.err));

@@ -1,4 +1,5 @@
-/* A transaction's own catalog: nobody sees it before it is merged, and whoever comes second is told. */
+/* Tests the private catalog of a transaction: its changes are invisible until they are merged, and the second of two
+ * conflicting commits fails. */
 #include "catalog/internal.h"
 #include "helper.h"
 
@@ -8,7 +9,7 @@ static struct kl_slice S(const char *s) {
     return kl_slice_str(s);
 }
 
-/* One transaction: its catalog, and the records that its commit will have. */
+/* A transaction: its forked catalog, and the batch of records that it will commit. */
 struct txn {
     struct kl_catalog *cat;
     struct kl_batch *batch;
@@ -21,7 +22,7 @@ static void end(struct txn *t) {
     kl_batch_free(t->batch);
 }
 
-/* The helper's operations, inside the transaction. */
+/* The main catalog and batch, saved while enter() redirects the helpers of helper.h to a transaction. */
 static struct txn real;
 static void enter(const struct txn *t) {
     real = (struct txn){world.catalog, world.batch};
@@ -63,7 +64,7 @@ static bool is_there(const char *ns, const char *name) {
     return t != NULL;
 }
 
-/* What memory has is what the records say. */
+/* Asserts that the in-memory catalog matches the stored records. */
 static void check_records(void) {
     struct kl_cat *now = kl_catalog_acquire(world.catalog), *stored;
     OK(kl_catalog_at(world.catalog, NULL, &stored, &world.err));
@@ -85,6 +86,7 @@ static void check_records(void) {
     kl_cat_release(stored);
 }
 
+/* Checks that a transaction's changes become visible only at the merge, and coexist with concurrent changes. */
 static void seen_after_the_merge(void **state) {
     uint32_t own, other;
     OK(make_ns("app"));
@@ -97,7 +99,7 @@ static void seen_after_the_merge(void **state) {
     OK(own_table(&t, "app", "old", &own));
     assert_false(is_there("mine", "a"));
     assert_true(is_there("app", "old"));
-    OK(make_table("app", "other", &other)); /* of somebody else, meanwhile */
+    OK(make_table("app", "other", &other)); /* a concurrent change outside the transaction */
     assert_true(other > own);
     OK(kl_catalog_follow(t.cat, &world.err));
     enter(&t);
@@ -107,11 +109,12 @@ static void seen_after_the_merge(void **state) {
     assert_true(is_there("app", "other") && is_there("app", "new") && is_there("app", "old") && is_there("mine", "a"));
     check_records();
     world_close();
-    world_open(); /* the counter of ids was in the commit */
+    world_open(); /* the commit included the id counter */
     OK(make_table("app", "next", &own));
     assert_true(own > other);
 }
 
+/* Checks that changes are discarded by restoring a savepoint or by rolling back, and that their ids are not reused. */
 static void nothing_is_left_of_others(void **state) {
     uint32_t own, next;
     struct txn t = begin();
@@ -133,7 +136,7 @@ static void nothing_is_left_of_others(void **state) {
     check_records();
 }
 
-/* Each pair of changes of which the second cannot stand. */
+/* Checks each kind of conflict between two concurrent changes: the one that commits second fails. */
 static void second_one_loses(void **state) {
     uint32_t id, version;
     OK(make_ns("app"));
@@ -141,38 +144,38 @@ static void second_one_loses(void **state) {
     OK(make_table("app", "t", NULL));
     struct kl_alter add = alter_add("x", KL_TYPE(INT)), add_y = alter_add("y", KL_TYPE(INT));
 
-    struct txn t = begin(); /* the same table */
+    struct txn t = begin(); /* both alter the same table */
     OK(own_alter(&t, "app", "t", add));
     OK(alter("app", "t", &add_y, &version));
     assert_int_equal(kl_catalog_follow(t.cat, &world.err), KL_E_CONFLICT);
     assert_non_null(strstr(world.err.msg, "app.t"));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* the same name */
+    t = begin(); /* both create a table with the same name */
     OK(own_table(&t, "app", "n", &id));
     OK(make_table("app", "n", NULL));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* an index with the name of the table */
+    t = begin(); /* a new index takes the name of the transaction's new table */
     OK(own_table(&t, "app", "by_body", &id));
     struct kl_slice body = S("body");
     struct kl_index_def by_body = {.name = S("by_body"), .cols = &body, .n_cols = 1};
     OK(CHANGE(kl_cat_create_index(world.catalog, S("app"), S("t"), &by_body, 5, &id, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* a table in a namespace that goes */
+    t = begin(); /* a table is created in a namespace that the transaction drops */
     OK(OWN(&t, kl_cat_drop_namespace(t.cat, S("app"), &world.err)));
     OK(make_table("app", "late", NULL));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* or a topic there */
+    t = begin(); /* a topic is created in a namespace that the transaction drops */
     uint32_t topic;
     const struct kl_topic_options options = {.partitions = 1, .visibility_seconds = 60};
     OK(OWN(&t, kl_cat_drop_namespace(t.cat, S("bare"), &world.err)));
     OK(CHANGE(kl_cat_create_topic(world.catalog, S("bare"), S("late"), &options, 5, &topic, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* the same id: another server of a cluster does not know what this one has given out */
+    t = begin(); /* both allocate the same id, as can happen on two nodes of a cluster */
     OK(own_table(&t, "app", "here", &id));
     world.catalog->next_id = id;
     OK(make_table("app", "there", &version));
@@ -185,14 +188,14 @@ static void second_one_loses(void **state) {
     assert_int_equal(commit(&t), KL_E_CONFLICT);
     check_records();
 
-    t = begin(); /* one that both make */
+    t = begin(); /* both create the same namespace */
     OK(OWN(&t, kl_cat_create_namespace(t.cat, S("app"), 1000, &world.err)));
     OK(CHANGE(kl_cat_create_namespace(world.catalog, S("app"), 1001, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
     check_records();
 }
 
-/* A source that is added meanwhile may rest on a column that goes. */
+/* Checks that dropping a column conflicts with a concurrently added topic source, whose filter may use that column. */
 static void source_of_a_changed_table(void **state) {
     uint32_t id, table;
     const struct kl_topic_options options = {.partitions = 1, .visibility_seconds = 60};
@@ -216,7 +219,8 @@ static void *acquire_later(void *version) {
     return NULL;
 }
 
-/* Whoever compares numbers while a change is being committed asks for the catalog, and gets the new one. */
+/* Checks that announcing a change raises the catalog version, and that a reader then waits until the change is
+ * published or aborted. */
 static void announced(void **state) {
     struct kl_cat *before = kl_catalog_acquire(world.catalog);
     uint64_t version = kl_cat_version(before), seen = 0;
@@ -237,7 +241,8 @@ static void announced(void **state) {
     }
 }
 
-/* Transactions at once, each with some changes: whichever commits, memory and records agree, and ids are unique. */
+/* Runs interleaved transactions with random changes, and checks after each commit or conflict that the in-memory
+ * catalog matches the stored records. */
 static void random_transactions(void **state) {
     static const char *const names[] = {"a", "b", "c", "d", "e"};
     enum { OPEN = 3, STEPS = 3000 };

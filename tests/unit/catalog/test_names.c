@@ -1,4 +1,4 @@
-/* Which names are taken, and with which words others are refused. */
+/* Tests which object names are accepted, and the error messages for the others. */
 #include "helper.h"
 
 static void check(const char *what, const char *name, const char *text) {
@@ -12,6 +12,7 @@ static void check(const char *what, const char *name, const char *text) {
     assert_string_equal(err.msg, text);
 }
 
+/* Checks the rules for table, column and namespace names. */
 static void names(void **state) {
     char long64[65], long65[66];
     memset(long64, 'a', 64);
@@ -31,7 +32,7 @@ static void names(void **state) {
     check("table", "caf\xc3\xa9",
         "Name 'caf\xc3\xa9' contains invalid characters (only alphanumeric and underscore "
         "allowed)");
-    check("table", "select", NULL); /* in quotes; without, the parser refuses it */
+    check("table", "select", NULL); /* a keyword is a valid name, although the parser requires quotes around it */
     check("column", "caf\xc3\xa9 1-2", NULL);
     check("column", "a\"b", "A column name cannot contain double quotes and control characters");
     assert_true(kl_name_is_keyword(KL_S("Order")));

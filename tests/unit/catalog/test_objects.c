@@ -1,5 +1,5 @@
-/* Indexes, constraints, every ALTER, views and storages: what they refuse, what they store, and that a restart brings
- * it back. */
+/* Tests indexes, constraints, all ALTER TABLE operations, views and storages: their errors, their stored definitions,
+ * and that they survive a restart. */
 #include "helper.h"
 #include "base/format.h"
 
@@ -41,6 +41,7 @@ static void expect_index(size_t at, const char *name, enum kl_index_state state,
     kl_table_unref(t);
 }
 
+/* Checks creating, naming, looking up and dropping indexes, and that their state survives a restart. */
 static void indexes_come_and_go(void **state) {
     uint32_t table = make_items(), one, two, three;
     OK(index_on("", "a", "b", false, &one));
@@ -70,7 +71,7 @@ static void indexes_come_and_go(void **state) {
     OK(CHANGE(kl_cat_drop_index(world.catalog, table, one, &world.err)));
     expect_index(0, "t_a_b_idx1", KL_INDEX_BUILDING, true);
     assert_int_equal(CHANGE(kl_cat_drop_index(world.catalog, table, one, &world.err)), KL_E_NOT_FOUND);
-    /* The name is free again, the id is not. */
+    /* The name of a dropped index can be reused, but its id cannot. */
     uint32_t four;
     OK(index_on("t_a_b_idx", "a", NULL, false, &four));
     assert_true(four > three);
@@ -79,6 +80,7 @@ static void indexes_come_and_go(void **state) {
     assert_true(next > four);
 }
 
+/* Checks the errors for invalid index definitions, and the limit on indexes per table. */
 static void indexes_that_are_refused(void **state) {
     uint32_t id;
     make_items();
@@ -106,6 +108,7 @@ static void indexes_that_are_refused(void **state) {
     expect_index(KL_INDEXES_MAX - 1, "t_b_idx30", KL_INDEX_BUILDING, false);
 }
 
+/* Checks that generated index names are truncated to 63 bytes and keep their unique suffix. */
 static void long_names_are_cut(void **state) {
     char table[65], column[65];
     memset(table, 'x', 64);
@@ -128,6 +131,7 @@ static void long_names_are_cut(void **state) {
     kl_table_unref(t);
 }
 
+/* Checks the names and the deduplication of the UNIQUE and CHECK constraints of a new table. */
 static void constraints_of_a_new_table(void **state) {
     struct kl_column_def cols[] = {
         col("id", KL_TYPE(BIGINT), 1), col("a", KL_TYPE(TEXT), 0), col("b", KL_TYPE(INT), 0)};
@@ -151,7 +155,8 @@ static void constraints_of_a_new_table(void **state) {
     OK(CHANGE(kl_cat_create_table(world.catalog, &def, 7, &table, &world.err)));
     reopen();
     struct kl_table *t = get_table("app", "t");
-    assert_int_equal(t->n_indexes, 2); /* the key is unique already, the third says what the first says */
+    /* UNIQUE (id) duplicates the primary key, and the third constraint duplicates the first */
+    assert_int_equal(t->n_indexes, 2);
     assert_string_equal(t->indexes[0].name, "t_a_key");
     assert_true(t->indexes[0].unique && t->indexes[0].constraint && t->indexes[0].state == KL_INDEX_READY);
     assert_string_equal(t->indexes[1].name, "both");
@@ -162,7 +167,7 @@ static void constraints_of_a_new_table(void **state) {
     assert_string_equal(t->checks[2].expr, "b < 9");
     assert_string_equal(t->comment, "it's a table");
     kl_table_unref(t);
-    /* A refused table leaves no trace but ids that nothing gets. */
+    /* A rejected table leaves no trace, except that the ids it allocated are skipped. */
     checks[2].name = S("short");
     def.name = S("u");
     assert_int_equal(CHANGE(kl_cat_create_table(world.catalog, &def, 7, &table, &world.err)), KL_E_EXISTS);
@@ -174,6 +179,7 @@ static void constraints_of_a_new_table(void **state) {
 static enum kl_rc change(struct kl_alter a, uint32_t *ret_version) { return alter("app", "t", &a, ret_version); }
 #define ALTER(...) change((struct kl_alter){__VA_ARGS__}, &version)
 
+/* Checks each ALTER TABLE operation: its effect, its errors, and whether it creates a schema version. */
 static void every_alter(void **state) {
     uint32_t version, id;
     make_items();
@@ -254,7 +260,8 @@ static void every_alter(void **state) {
     kl_cat_release(cat);
 }
 
-/* What a value became under an older type is what it is now. */
+/* Checks that an old value is cast through every intermediate column type: DOUBLE 2.6 becomes INT 3 and then TEXT
+ * "3". */
 static void a_value_keeps_what_each_type_made_of_it(void **state) {
     uint32_t version;
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("v", KL_TYPE(DOUBLE), 0)};
@@ -282,6 +289,7 @@ static void a_value_keeps_what_each_type_made_of_it(void **state) {
     kl_table_unref(t);
 }
 
+/* Checks which CHECK expressions count as using a column, and are therefore dropped together with that column. */
 static void words_of_conditions(void **state) {
     static const struct {
         const char *expr, *column;
@@ -310,6 +318,7 @@ static void words_of_conditions(void **state) {
     }
 }
 
+/* Checks creating, replacing, altering and dropping views. */
 static void views(void **state) {
     uint32_t id, again, version;
     make_items();
@@ -358,6 +367,7 @@ static enum kl_rc put(struct kl_storage s, bool replace) {
 }
 #define PUT(replace, ...) put((struct kl_storage){__VA_ARGS__}, replace)
 
+/* Checks creating, altering and dropping storages, and the validation of their options and path templates. */
 static void storages(void **state) {
     OK(PUT(false, .id = "fast-1", .type = "filesystem", .base_directory = "/srv/x", .credentials = "{\"k\":1}",
         .user_template = "{user_id}/{table_name}/{namespace_id}"));
@@ -396,7 +406,7 @@ static void storages(void **state) {
     const struct kl_storage *s = kl_cat_storage_at(cat, 0);
     assert_string_equal(s->id, "fast-1");
     assert_string_equal(s->name, "Fast");
-    assert_string_equal(s->type, "filesystem"); /* never changes, nor does the place */
+    assert_string_equal(s->type, "filesystem"); /* the type and the base directory of a storage never change */
     assert_string_equal(s->base_directory, "/srv/x");
     assert_string_equal(s->credentials, "{\"k\":1}");
     assert_string_equal(s->user_template, "{userId}/{tableName}/{namespace}");
@@ -426,24 +436,26 @@ static void storages(void **state) {
     assert_int_equal(CHANGE(kl_cat_drop_storage(world.catalog, S("fast-1"), &world.err)), KL_E_NOT_FOUND);
 }
 
-/* A table's record as it was before there were indexes: format 1 ends where the indexes begin. */
+/* Checks that a table record of format 1 can still be read. That format predates indexes, and ends before their
+ * section. */
 static void records_of_the_first_format(void **state) {
     uint32_t id = make_items();
     char key[5] = {KL_META_TABLE, (char)(id >> 24), (char)(id >> 16), (char)(id >> 8), (char)id};
     struct kl_buf rec = {0};
     OK(kl_batch_get(world.batch, KL_CF_META, kl_slice(key, 5), &rec, &world.err));
     assert_int_equal(rec.data[0], 3);
-    assert_int_equal(rec.data[rec.len - 1], 0); /* no checks, no indexes */
+    assert_int_equal(rec.data[rec.len - 1], 0); /* the table has no CHECK constraints and no indexes */
     struct kl_table *made = get_table("app", "t");
     struct kl_buf versions = {0};
-    kl_buf_varint(&versions, 1); /* one, of this number */
+    kl_buf_varint(&versions, 1); /* the record has one schema version, whose number is 1 */
     kl_buf_varint(&versions, 1);
     kl_buf_le64(&versions, (uint64_t)made->versions[0].created_us);
     kl_buf_varint(&versions, made->versions[0].n_cols);
     char *as_before = memmem(rec.data, rec.len, versions.data, versions.len);
     assert_non_null(as_before);
     as_before += versions.len;
-    assert_int_equal(*as_before, 0); /* columns; format 3 says so, the others begin with the first column */
+    /* in format 3, a tag byte precedes the columns; older formats start directly with the first column */
+    assert_int_equal(*as_before, 0);
     memmove(as_before, as_before + 1, (size_t)(rec.data + rec.len - as_before) - 1);
     rec.data[0] = 1;
     kl_batch_put(world.batch, KL_CF_META, kl_slice(key, 5), kl_slice(rec.data, rec.len - 3));
@@ -461,7 +473,7 @@ static void records_of_the_first_format(void **state) {
     expect_index(0, "x", KL_INDEX_BUILDING, false);
 }
 
-/* Before CLUSTER UPGRADE nothing is written that the program before would take for damage. */
+/* Checks that definitions which an older server would consider corrupt are not written before CLUSTER UPGRADE. */
 static void new_definitions_wait_for_the_upgrade(void **state) {
     const char *labels[] = {"sad", "glad"};
     const struct kl_enum_change mood = {
@@ -489,7 +501,8 @@ static void new_definitions_wait_for_the_upgrade(void **state) {
     OK(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)));
 }
 
-/* A backup may come from a server that is further. */
+/* Checks that restoring a topic with a newer option requires CLUSTER UPGRADE. The backup may come from a newer
+ * server. */
 static void a_restored_topic_waits_for_the_upgrade(void **state) {
     const struct kl_topic topic = {
         .ns = "app", .name = "wake", .options = {.partitions = 1, .visibility_seconds = 60, .user_queries = 3}};

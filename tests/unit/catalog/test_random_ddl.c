@@ -1,5 +1,5 @@
-/* A random sequence of DDL against a model that is too simple to be wrong, with restarts and
- * given-up changes. */
+/* Runs a random sequence of DDL, including restarts and aborted changes, and compares the catalog with a trivial
+ * model. */
 #include "../seed.h"
 #include "helper.h"
 
@@ -8,7 +8,7 @@ enum { NAMESPACES = 4, TABLES = 4, COLUMNS = 6, STEPS = 1500 };
 struct model_table {
     bool there;
     uint32_t id, version;
-    bool column[COLUMNS]; /* beside the key */
+    bool column[COLUMNS]; /* whether each non-key column exists */
 };
 struct model_ns {
     bool there;
@@ -19,6 +19,7 @@ static const char *const ns_names[NAMESPACES] = {"alpha", "beta", "gamma", "delt
 static const char *const table_names[TABLES] = {"t_a", "t_b", "t_c", "t_d"};
 static const char *const column_names[COLUMNS] = {"u", "v", "w", "x", "y", "z"};
 
+/* Asserts that table i of namespace n matches the model. */
 static void check_table(const struct kl_cat *cat, int n, int i) {
     const struct model_table *m = &model[n].tables[i];
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(ns_names[n]), kl_slice_str(table_names[i]));
@@ -37,6 +38,7 @@ static void check_table(const struct kl_cat *cat, int n, int i) {
     assert_int_equal(t->n_cols, columns);
 }
 
+/* Asserts that all namespaces and tables in the catalog match the model. */
 static void check_all(void) {
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     size_t namespaces = 4, tables = KL_SYS_COUNT;
@@ -63,6 +65,7 @@ static void drop_ns(int n) {
     memset(&model[n], 0, sizeof(model[n]));
 }
 
+/* Creates table i in namespace n with a random table type, checks the result, and updates the model. */
 static void create_table(int n, int i) {
     struct model_table *m = &model[n].tables[i];
     uint32_t id;
@@ -82,6 +85,7 @@ static void drop_table(int n, int i) {
     memset(m, 0, sizeof(*m));
 }
 
+/* Adds, drops or renames a random column of table i in namespace n, checks the result, and updates the model. */
 static void alter_table(int n, int i) {
     struct model_table *m = &model[n].tables[i];
     int a = rand() % COLUMNS, b = rand() % COLUMNS, dice = rand() % 3;
@@ -115,6 +119,7 @@ static void give_up(int n, int i) {
     kl_batch_clear(world.batch);
 }
 
+/* Runs random DDL steps, compares the catalog with the model after each, and restarts every 250 steps. */
 static void random_ddl(void **state) {
     srand(unit_seed());
     for (int step = 0; step < STEPS; step++) {

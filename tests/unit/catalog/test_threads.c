@@ -1,13 +1,13 @@
-/* Readers take snapshots while a writer publishes: each sees one whole state, and versions never
- * go back. */
+/* Tests readers that acquire snapshots while a writer publishes changes. Each snapshot must be consistent, and versions
+ * must never decrease. */
 #include "helper.h"
 #include <pthread.h>
 
 enum { READERS = 4, CHANGES = 300 };
 static atomic_bool stop;
 
-/* Tables t0..tN are made in order, then column c is added to each: a snapshot that has tK has all
- * before it. */
+/* Asserts that a snapshot is consistent. The tables t0, t1, ... are created in order, so the namespace's table count
+ * identifies the newest table. Each schema version adds one column. */
 static void check_snapshot(const struct kl_cat *cat) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, KL_S("app"));
     if (!ns) {
@@ -25,6 +25,7 @@ static void check_snapshot(const struct kl_cat *cat) {
     }
 }
 
+/* Thread function: acquires and checks snapshots until `stop` is set. */
 static void *reader(void *arg) {
     uint64_t last = 0;
     struct kl_table *held = NULL;
@@ -35,7 +36,7 @@ static void *reader(void *arg) {
         last = kl_cat_version(cat);
         check_snapshot(cat);
         struct kl_table *t = kl_cat_table(cat, KL_S("app"), KL_S("t0"));
-        if (t) { /* a plan outlives the snapshot that it came from */
+        if (t) { /* keep the table after its snapshot is released, as a cached plan does */
             kl_table_ref(t);
             kl_table_unref(held);
             held = t;
@@ -49,6 +50,7 @@ static void *reader(void *arg) {
     return NULL;
 }
 
+/* Creates tables and adds columns while the reader threads are running. */
 static void concurrent(void **state) {
     pthread_t threads[READERS];
     atomic_store(&stop, false);

@@ -1,4 +1,4 @@
-/* Rows written under any schema version read right under every later one. */
+/* Tests that rows written under any schema version are read correctly under every later version. */
 #include "../seed.h"
 #include "helper.h"
 
@@ -30,6 +30,8 @@ static void assert_text(const struct kl_val *v, const char *text) {
     assert_true(kl_slice_eq_str(kl_val_slice(v), text));
 }
 
+/* Checks how old rows are read: a renamed column keeps its values, an added column has its default, and a dropped
+ * column's values are lost. */
 static void rename_keeps_add_defaults_drop_forgets(void **state) {
     struct kl_arena arena = {0};
     struct kl_val v;
@@ -39,7 +41,7 @@ static void rename_keeps_add_defaults_drop_forgets(void **state) {
     encode_row(t1, (struct kl_val[]){kl_val_i64(1), kl_val_text(KL_S("hello"))}, 100, &first);
     struct kl_alter change = alter_rename("body", "content");
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);
-    change = alter_add("body", KL_TYPE(TEXT)); /* the old name again: another column */
+    change = alter_add("body", KL_TYPE(TEXT)); /* reusing the old name creates a different column */
     change.missing = kl_val_text(KL_S("none"));
     change.add.def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_text(KL_S("none"))};
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);
@@ -61,7 +63,7 @@ static void rename_keeps_add_defaults_drop_forgets(void **state) {
     assert_int_equal(v.type, KL_T_INT);
     get(t4, &second, "body", &arena, &v);
     assert_text(&v, "b");
-    /* an old definition does not know a row of a later one */
+    /* An old table definition cannot read a row of a later schema version. */
     struct kl_row_view view;
     assert_int_equal(kl_table_open_row(t1, kl_buf_view(&second.bytes), 200, &view), KL_E_CORRUPT);
     change = alter_drop("content");
@@ -70,7 +72,7 @@ static void rename_keeps_add_defaults_drop_forgets(void **state) {
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);
     struct kl_table *t6 = get_table("default", "t");
     get(t6, &first, "content", &arena, &v);
-    assert_true(v.null); /* dropped and made anew: the old values do not come back */
+    assert_true(v.null); /* the column was dropped and added again, so its old values do not reappear */
     get(t6, &second, "n", &arena, &v);
     assert_int_equal(v.i, 7);
     assert_int_equal(t6->cols[kl_table_col(t6, KL_S("n"))].ordinal, 6);
@@ -84,7 +86,7 @@ static void rename_keeps_add_defaults_drop_forgets(void **state) {
     kl_arena_deinit(&arena);
 }
 
-/* Truth by column id: what each row was written with. Every value is unique, so a mix-up shows. */
+/* A stored row and its expected values by column id. All values are unique, so reading the wrong column is detected. */
 struct model_row {
     struct stored stored;
     uint32_t ids[ROW_MAX];
@@ -92,6 +94,7 @@ struct model_row {
     size_t n;
 };
 
+/* Asserts that all rows have their expected values when read with the definition `t`. */
 static void check_rows(const struct kl_table *t, const struct model_row *rows, size_t n_rows) {
     struct kl_arena arena = {0};
     for (size_t r = 0; r < n_rows; r++) {
@@ -100,7 +103,8 @@ static void check_rows(const struct kl_table *t, const struct model_row *rows, s
         for (size_t c = 0; c < t->n_cols; c++) {
             struct kl_val v;
             assert_int_equal(kl_table_get(t, &view, (unsigned)c, &arena, &v), KL_OK);
-            int64_t expected = -(int64_t)t->cols[c].id; /* what `missing` was made */
+            /* the value for rows that predate the column, as set in many_versions() */
+            int64_t expected = -(int64_t)t->cols[c].id;
             for (size_t i = 0; i < rows[r].n; i++) {
                 expected = rows[r].ids[i] == t->cols[c].id ? rows[r].values[i] : expected;
             }
@@ -111,6 +115,7 @@ static void check_rows(const struct kl_table *t, const struct model_row *rows, s
     kl_arena_deinit(&arena);
 }
 
+/* Applies 400 random schema changes, writes a row under each version, and checks that all rows stay readable. */
 static void many_versions(void **state) {
     enum { CHANGES = 400, ROWS = CHANGES + 1 };
     static struct model_row rows[ROWS];
@@ -175,7 +180,7 @@ static void column_limit(void **state) {
     assert_err("A table may have at most 1024 columns");
 }
 
-/* A table that is altered without end is refused with words at some point, and stays usable. */
+/* Checks that endless ALTER TABLE operations eventually fail with KL_E_TOO_LARGE, and that the table stays usable. */
 static void record_limit(void **state) {
     static struct kl_column_def cols[KL_ROW_MAX_COLS - 1];
     static char names[KL_ROW_MAX_COLS][64];

@@ -1,4 +1,5 @@
-/* Rows of files: what was written comes back, however the file arrives; types of columns; tables as they are named. */
+/* Tests reading rows from import files that arrive in pieces of random size, as well as column type inference and the
+ * parsing of table arguments. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -14,7 +15,7 @@
 #define COLUMNS 3
 #define ROWS 400
 
-/* ---- a file that arrives in pieces ---- */
+/* ---- a pipe that delivers a file in pieces ---- */
 
 struct feed {
     int fd;
@@ -66,7 +67,7 @@ static void close_text(struct opened *o) {
 
 /* ---- CSV ---- */
 
-/* Of the signs that mean something, and some that do not. */
+/* Returns a random cell made of CSV special characters and a few ordinary ones. */
 static struct kl_slice random_cell(struct kl_arena *arena) {
     static const char signs[] = "\"\",,\n\r\t;| ab'\\";
     size_t n = kl_random_below(8);
@@ -77,6 +78,7 @@ static struct kl_slice random_cell(struct kl_arena *arena) {
     return kl_slice(text, n);
 }
 
+/* Checks that random cells, including NULLs, survive being written as CSV and read back. */
 static void test_csv_comes_back(void **state) {
     struct kl_arena arena;
     struct kl_buf text = {0};
@@ -117,7 +119,7 @@ static void test_csv_comes_back(void **state) {
 
 /* ---- line ends and encodings ---- */
 
-/* "line: cell|cell" of each row. */
+/* Reads `text` as rows of two columns, and compares them with `expected`, which has "line: cell|cell;" for each row. */
 static void read_pairs(struct kl_slice text, enum kl_copy_format format, const char *expected) {
     struct opened o;
     struct kl_copy_row row;
@@ -141,6 +143,7 @@ static void read_pairs(struct kl_slice text, enum kl_copy_format format, const c
     close_text(&o);
 }
 
+/* Checks CR, LF and CRLF line endings in each format, including quoted and escaped ones. */
 static void test_line_ends(void **state) {
     static const struct {
         enum kl_copy_format format;
@@ -152,7 +155,8 @@ static void test_line_ends(void **state) {
         {KL_COPY_TSV, "1\ta\r2\tb", "1: 1|a;2: 2|b;"},
         {KL_COPY_TEXT, "1\ta\r2\tb\r", "1: 1|a;2: 2|b;"},
         {KL_COPY_TEXT, "1\ttwo\\\nlines\n2\tb\n", "1: 1|two\nlines;3: 2|b;"},
-        {KL_COPY_TEXT, "1\ta\\\\\n2\tb\\\r\n", "1: 1|a\\;2: 2|b\r;"}, /* the backslash is escaped itself */
+        /* the backslash is itself escaped, so it does not escape the newline */
+        {KL_COPY_TEXT, "1\ta\\\\\n2\tb\\\r\n", "1: 1|a\\;2: 2|b\r;"},
         {KL_COPY_TEXT, "1\tof\r\\\nWindows\n", "1: 1|of\r\nWindows;"},
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
@@ -167,13 +171,14 @@ static void test_utf16(void **state) {
     read_pairs(kl_slice(text, sizeof(text) - 1), KL_COPY_TSV, "1: 1|\xc3\xbc;2: 2|\xf0\x9f\x98\x80;");
 }
 
+/* Checks the conversion of several encodings to UTF-8, one byte at a time, and that unknown encodings are rejected. */
 static void test_encodings(void **state) {
     static const struct {
         const char *name, *text, *expected;
     } cases[] = {{"WIN1252", "M\xfcller \x80", "Müller €"}, {"windows-1252", "\xfc", "ü"}, {"latin1", "\xfc", "ü"},
         {"Win-1251", "\xff\x81", "яЃ"}, {"EUC_JP", "\xa5\xab\xa5\xca", "カナ"}, {"utf-8", "ü", "ü"},
-        {"WIN1252", "a\x81z", "a\xffz"}, /* which is no character there */
-        {"SJIS", "\x83", ""}};           /* the end of one has not come */
+        {"WIN1252", "a\x81z", "a\xffz"}, /* 0x81 is not a character in WIN1252 */
+        {"SJIS", "\x83", ""}};           /* an incomplete multibyte character produces no output yet */
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         const char *encoding;
         struct kl_err err;
@@ -194,6 +199,8 @@ static void test_encodings(void **state) {
 
 /* ---- JSON ---- */
 
+/* Reads JSON objects from `text`, and compares them with `expected`, which has "line: key=value ...|" for each row. An
+ * absent value is shown as "-". */
 static void read_objects(const char *text, enum kl_copy_format format, const char *expected) {
     struct opened o;
     struct kl_copy_row row;
@@ -227,7 +234,7 @@ static void test_json(void **state) {
     read_objects("[]", KL_COPY_JSON, "");
 }
 
-/* ---- types ---- */
+/* ---- type inference ---- */
 
 static uint8_t guess(enum kl_copy_kind kind, bool json, int n, const char *const *texts) {
     struct kl_type type = KL_TYPE(NULL);
@@ -239,7 +246,7 @@ static uint8_t guess(enum kl_copy_kind kind, bool json, int n, const char *const
 #define GUESS(...)                                                                                                     \
     guess(KL_COPY_PLAIN, false, sizeof((const char *[]){__VA_ARGS__}) / sizeof(char *), (const char *[]){__VA_ARGS__})
 
-/* One row must not take memory for millions of values. */
+/* Checks that a row with too many values is rejected, which bounds its memory, and that the next row is still read. */
 static void test_wide_rows(void **state) {
     static const enum kl_copy_format formats[] = {KL_COPY_CSV, KL_COPY_CSV, KL_COPY_TSV, KL_COPY_TEXT};
     for (size_t i = 0; i < KL_LEN(formats); i++) {
@@ -265,6 +272,7 @@ static void test_wide_rows(void **state) {
     }
 }
 
+/* Checks that JSON keys are normalized to column names, regardless of their order, case and punctuation. */
 static void test_names_of_json(void **state) {
     static const char text[] =
         "{\"Order Date\":1,\"b\":2}\n{\"b\":2,\"order_date\":1}\n{\"?\":3,\"B\":2,\"ORDER-date\":1}\n";
@@ -285,7 +293,8 @@ static void test_names_of_json(void **state) {
     close_text(&o);
 }
 
-/* As INSERT takes them; what is none is no row, not the part of it that could be read. */
+/* Checks that a BYTES column accepts the same JSON forms as INSERT does. Any other value rejects the whole row instead
+ * of being read partially. */
 static void test_bytes_of_json(void **state) {
     static const char text[] = "{\"a\":[1,255]}\n{\"a\":[]}\n{\"a\":{\"type\":\"Buffer\",\"data\":[2]}}\n"
                                "{\"a\":{\"0\":3}}\n{\"a\":\"\\\\x04\"}\n"
@@ -304,9 +313,11 @@ static void test_bytes_of_json(void **state) {
     close_text(&o);
 }
 
+/* Checks the column type that is inferred from sample values. */
 static void test_types(void **state) {
     assert_int_equal(GUESS("1", "-9223372036854775808"), KL_T_BIGINT);
-    assert_int_equal(GUESS("1", "9223372036854775808"), KL_T_TEXT); /* no digit is lost */
+    /* too large for BIGINT, and DOUBLE would lose digits */
+    assert_int_equal(GUESS("1", "9223372036854775808"), KL_T_TEXT);
     assert_int_equal(GUESS("1", "1.5", "-2e-3"), KL_T_DOUBLE);
     assert_int_equal(GUESS("0.1234567890123456"), KL_T_TEXT);
     assert_int_equal(GUESS("0", "0.5"), KL_T_DOUBLE);
@@ -318,7 +329,7 @@ static void test_types(void **state) {
     assert_int_equal(GUESS("+49"), KL_T_TEXT);
     assert_int_equal(GUESS("-"), KL_T_TEXT);
     assert_int_equal(GUESS("true", "False"), KL_T_BOOLEAN);
-    assert_int_equal(GUESS("t", "f"), KL_T_BOOLEAN); /* as PostgreSQL writes them */
+    assert_int_equal(GUESS("t", "f"), KL_T_BOOLEAN); /* the boolean spelling that PostgreSQL writes */
     assert_int_equal(GUESS("f", "m"), KL_T_TEXT);
     assert_int_equal(GUESS("true", "1"), KL_T_TEXT);
     assert_int_equal(GUESS("2026-01-31"), KL_T_DATE);
@@ -332,8 +343,9 @@ static void test_types(void **state) {
     assert_int_equal(guess(KL_COPY_QUOTED, false, 1, &number), KL_T_BIGINT);
 }
 
-/* ---- tables ---- */
+/* ---- table arguments ---- */
 
+/* Parses a table argument and compares it with `expected`, which is "table|column|...|rest", or empty for an error. */
 static void expect_table(const char *text, const char *expected) {
     struct kl_slice name, rest;
     struct kl_copy_columns list = {0};

@@ -1,4 +1,4 @@
-/* CSV and JSON out, cells as text, errors with their place, options, completion. */
+/* Tests the CLI's CSV and JSON output, progress messages, error positions, option parsing and tab completion. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -18,6 +18,7 @@ static void expect(struct kl_buf *out, const char *want) {
     kl_buf_deinit(out);
 }
 
+/* Checks splitting a progress message into its text and percentage, and drawing the progress bar. */
 static void progress(void **state) {
     static const struct {
         const char *message, *said;
@@ -37,6 +38,7 @@ static void progress(void **state) {
     expect(&out, "██████████░░░░░░░░░░  52 %");
 }
 
+/* Checks the quoting of CSV output, and its formatting of NULLs, timestamps and doubles. */
 static void csv(void **state) {
     json_t *schema =
         json_loads("[{\"name\":\"a,b\",\"data_type\":\"Text\"},{\"name\":\"at\",\"data_type\":\"Timestamp\"},"
@@ -79,6 +81,7 @@ static void failure(const char *all, size_t place, const char *name, int width, 
     expect(&out, want);
 }
 
+/* Checks that an error shows the offending line with a caret under its position, and shortens long lines. */
 static void errors_show_their_place(void **state) {
     failure("SELECT nope", 7, NULL, 0,
         "ERROR INVALID_SQL: no\n"
@@ -109,7 +112,8 @@ static void errors_show_their_place(void **state) {
         "HINT: try\n");
 }
 
-/* Every place in a text with wide, broken and control bytes gives a caret and no crash. */
+/* Checks that every error position in a string with wide characters, invalid bytes and control bytes yields a caret and
+ * valid UTF-8 without escape sequences. */
 static void every_place(void **state) {
     static const char text[] = "a\xff\xe6\x97\xa5\n\x1b[1m\xf0\x9f\x98\x80 \t\r\nend";
     for (size_t i = 0; i <= sizeof(text); i++) {
@@ -134,6 +138,7 @@ static enum kl_rc parse(struct kl_cli_options *o, struct kl_err *err, const char
     return kl_cli__options_parse(argc, argv, o, err);
 }
 
+/* Checks the parsing of valid command lines, and that invalid ones fail with a message. */
 static void options(void **state) {
     struct kl_cli_options o;
     struct kl_err err = {0};
@@ -200,6 +205,7 @@ static void offers(const struct kl_words *words, const char *word, const char *w
     expect(&out, want);
 }
 
+/* Checks the completion of keywords, table names and backslash commands. */
 static void completion(void **state) {
     struct kl_words *words = NULL;
     kl_words__add_table(&words, "chat", "messages");

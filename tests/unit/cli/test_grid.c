@@ -1,4 +1,4 @@
-/* Tables: what they look like, to the character. */
+/* Tests the exact output of the CLI's result tables. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -27,6 +27,7 @@ static void check(const char *schema, const char *rows, struct kl_grid_style sty
 
 #define TWO "[{\"name\":\"id\",\"data_type\":\"BigInt\"},{\"name\":\"title\",\"data_type\":\"Text\"}]"
 
+/* Checks the default table layout: alignment, NULLs and empty results. */
 static void plain(void **state) {
     check(TWO, "[[\"1\",\"hello\"],[\"1234\",null],[null,\"NULL\"],[\"5\",\"\"]]", (struct kl_grid_style){0},
         "┌──────┬────────┐\n"
@@ -84,6 +85,7 @@ static void types(void **state) {
         "└────────────────────────────┴────────────┴──────────┴─────────┴───────┴──────┘\n");
 }
 
+/* Checks that cells are truncated with an ellipsis to fit the terminal, without splitting wide characters. */
 static void narrow_terminals(void **state) {
     check(TWO, "[[\"1\",\"the quick brown fox jumps\"],[\"22\",\"日本語日本語日本語日本語\"]]",
         (struct kl_grid_style){.width = 24},
@@ -101,8 +103,7 @@ static void narrow_terminals(void **state) {
         "└────┴────────────────┘\n");
 }
 
-/* Whatever the contents, no line of a wide table is wider than the terminal, and all are equally
- * wide. */
+/* Checks with random contents that all lines of a table have the same width, and fit the terminal. */
 static void random_tables_fit(void **state) {
     srand(3);
     for (int i = 0; i < 300; i++) {
@@ -142,6 +143,7 @@ static void random_tables_fit(void **state) {
     }
 }
 
+/* Checks the expanded display, which prints one line per column and wraps long values. */
 static void tall(void **state) {
     check(TWO, "[[\"1\",\"hello\"],[\"2\",null]]", (struct kl_grid_style){.expanded = KL_CLI_TALL},
         "─[ row 1 ]───────\n"
@@ -150,7 +152,8 @@ static void tall(void **state) {
         "─[ row 2 ]───────\n"
         "id    │ 2\n"
         "title │ NULL\n");
-    /* Three columns of 8 do not fit into 25: AUTO turns. */
+    /* Three columns of the minimum width 8 do not fit in 25 characters, so KL_CLI_AUTO switches to the expanded
+     * display. */
     check("[{\"name\":\"aaaaaaaaaa\"},{\"name\":\"bbbbbbbbbb\"},{\"name\":\"cccccccccc\"}]",
         "[[\"1\",\"the quick brown fox\",\"3\"]]", (struct kl_grid_style){.width = 25, .expanded = KL_CLI_AUTO},
         "─[ row 1 ]────────────\n"
@@ -166,7 +169,8 @@ static void tall(void **state) {
         "  │ 語\n");
 }
 
-/* A part of a number, an id or a time is another one: texts give way, then the table turns. */
+/* Checks that automatic layout truncates only text, because a truncated number, id or time would look like a different
+ * value. If that is not enough, it switches to the expanded display. */
 static void only_texts_are_cut(void **state) {
     check(TWO, "[[\"393602276371234567\",\"the quick brown fox\"]]",
         (struct kl_grid_style){.width = 34, .expanded = KL_CLI_AUTO},
@@ -186,8 +190,9 @@ static void only_texts_are_cut(void **state) {
         "├──────────┼──────────┤\n"
         "│ 3936022… │ the qui… │\n"
         "└──────────┴──────────┘\n");
+    /* column names can be truncated too */
     check("[{\"name\":\"conversation_id\",\"data_type\":\"Int\"},{\"name\":\"at\",\"data_type\":\"Date\"}]",
-        "[[7,20000]]", (struct kl_grid_style){.width = 26, .expanded = KL_CLI_AUTO}, /* a name is text too */
+        "[[7,20000]]", (struct kl_grid_style){.width = 26, .expanded = KL_CLI_AUTO},
         "┌───────────┬────────────┐\n"
         "│ conversa… │ at         │\n"
         "├───────────┼────────────┤\n"

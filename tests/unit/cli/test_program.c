@@ -1,4 +1,4 @@
-/* The whole program against a server of the test: what it prints, where, and its exit code. */
+/* Runs the whole CLI against a fake server, and checks its standard output, standard error and exit code. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,9 +12,11 @@
 #include <sys/stat.h>
 
 static char home[200];
-static const char *runtime_folder; /* XDG_RUNTIME_DIR of the program, NULL for none */
+static const char *runtime_folder; /* XDG_RUNTIME_DIR for the CLI process, or NULL to leave it unset */
 
-/* Refuses "nope" at its place, asks for a subscription on SUBSCRIBE, says the rest back. */
+/* Handles a request to the fake server. A wrong token gets 401, the first two "busy" statements get 429, and "nope"
+ * gets an error with its position. USE and "big" have fixed responses, and any other SQL is echoed with its
+ * namespace. */
 static bool answer(int fd, const char *request, const char *body) {
     static char json[65536];
     if (strstr(request, "Authorization: Bearer 0123abcd\r\n") == NULL) {
@@ -104,8 +106,8 @@ static void read_to(int fd, struct kl_buf *to) {
     close(fd);
 }
 
-/* Runs kalam in a process of its own; arguments after "-p PORT". `close_after`: that much of its
- * output is read. */
+/* Runs kalam in a child process with the arguments "-p PORT" and `args`, and with `input` on standard input. If
+ * close_output is set, its standard output is a pipe without a reader. Returns the exit code and the output. */
 static struct outcome run(const char *input, bool close_output, const char *const *args) {
     int in[2], out[2], err[2];
     assert_true(pipe(in) == 0 && pipe(out) == 0 && pipe(err) == 0);
@@ -227,7 +229,7 @@ static void a_missing_token_is_told(void **state) {
     assert_int_equal(rename(strcat(strcpy((char[500]){0}, path), ".away"), path), 0);
 }
 
-/* A token file that a killed server left behind does not hide the one of the living. */
+/* Checks that a stale token file left by a killed server does not hide the token of the running server. */
 static void a_stale_token_is_passed_over(void **state) {
     char path[400];
     snprintf(path, sizeof(path), "%s/kalamdb", home);

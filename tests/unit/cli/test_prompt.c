@@ -1,4 +1,4 @@
-/* The prompt on a terminal of the test's own: lines that add up, completion, Ctrl+C, history. */
+/* Tests the interactive prompt on a pseudo-terminal: multi-line statements, completion, Ctrl+C and history. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,8 +15,11 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 
-static _Atomic bool *slow_asked; /* shared with the process of the fake server */
+/* set when the fake server receives the slow statement; in memory shared with the server's process */
+static _Atomic bool *slow_asked;
 
+/* Handles a request to the fake server. Special statements have fixed responses, and any other SQL is echoed as a
+ * message. */
 static bool answer(int fd, const char *request, const char *body) {
     static char json[65536];
     if (strstr(request, "/auth/me") != NULL) {
@@ -56,7 +59,7 @@ static bool answer(int fd, const char *request, const char *body) {
         fake_json(fd, 200, json);
     } else if (sql && strstr(sql, "slow")) {
         *slow_asked = true;
-        usleep(5000000); /* longer than the test allows */
+        usleep(5000000); /* longer than the test waits for the cancellation */
         return false;
     } else {
         char *text = json_dumps(json_object_get(in, "sql"), JSON_ENCODE_ANY);
@@ -71,11 +74,12 @@ static bool answer(int fd, const char *request, const char *body) {
 
 static struct fake_server server;
 static char home[200];
-static struct kl_buf screen; /* all that was shown so far */
-static size_t seen;          /* what was already expected */
+static struct kl_buf screen; /* all terminal output read so far */
+static size_t seen;          /* offset in `screen` of the end of the last match */
 static int terminal;
 static pid_t kalam;
 
+/* Starts kalam on a new 80x24 pseudo-terminal, and clears the recorded output. */
 static void open_prompt(void) {
     char port[16];
     snprintf(port, sizeof(port), "%d", server.port);
@@ -93,7 +97,7 @@ static void open_prompt(void) {
     seen = 0;
 }
 
-/* Waits until the text is shown after all that was expected before. */
+/* Waits until `text` appears in the output after the previous match. Fails the test after 8 seconds. */
 static void expect(const char *text) {
     for (int64_t end = kl_clock_mono_ms() + 8000; kl_clock_mono_ms() < end;) {
         const char *found =
@@ -141,6 +145,7 @@ static int stop(void **state) {
     return 0;
 }
 
+/* Checks that a statement can span lines, and that the continuation prompt shows an open quote. */
 static void statements_take_several_lines(void **state) {
     open_prompt();
     expect("KalamDB 9.9.9");
@@ -158,6 +163,7 @@ static void statements_take_several_lines(void **state) {
     leave();
 }
 
+/* Checks that long results go through $PAGER, unless the pager is turned off. */
 static void long_results_have_a_pager(void **state) {
     setenv("PAGER", "head -5; echo the pager", 1);
     open_prompt();
@@ -165,7 +171,7 @@ static void long_results_have_a_pager(void **state) {
     type("many;\n");
     expect("the first");
     expect("the pager");
-    expect("kalam> "); /* it was left before it had read everything */
+    expect("kalam> "); /* the pager exited before reading the whole result */
     assert_null(memmem(screen.data, screen.len, "the last", 8));
     type("\\pager off\n");
     expect("kalam> ");
@@ -177,6 +183,7 @@ static void long_results_have_a_pager(void **state) {
     unsetenv("PAGER");
 }
 
+/* Checks that "help" and "exit" work as commands, but only at the start of a statement. */
 static void words_of_other_prompts(void **state) {
     int status = 0;
     open_prompt();
@@ -184,7 +191,7 @@ static void words_of_other_prompts(void **state) {
     type("help\n");
     expect("\\subscribe");
     expect("kalam> ");
-    type("select\nexit\n"); /* a name, in the middle of a statement */
+    type("select\nexit\n"); /* inside a statement, "exit" is an ordinary identifier */
     expect("Ctrl+C drops it, \\q leaves.");
     type(";\n");
     expect("select\\nexit");
@@ -195,6 +202,7 @@ static void words_of_other_prompts(void **state) {
     close(terminal);
 }
 
+/* Checks that dropping a namespace with tables requires confirmation, unless CASCADE is specified. */
 static void a_namespace_with_rows_is_not_dropped_unasked(void **state) {
     open_prompt();
     expect("kalam> ");
@@ -206,7 +214,7 @@ static void a_namespace_with_rows_is_not_dropped_unasked(void **state) {
     type("drop namespace full;\n");
     expect("[y/N]");
     type("y\n");
-    expect("drop namespace full; ("); /* the answer is the statement */
+    expect("drop namespace full; ("); /* the fake server echoes the statement */
     expect("kalam> ");
     type("drop namespace full cascade; drop namespace empty;\n");
     expect("drop namespace full cascade; (");
@@ -230,6 +238,7 @@ static void tab_completes(void **state) {
     leave();
 }
 
+/* Checks that Ctrl+C and \r discard an unfinished statement. */
 static void an_interrupt_drops_what_was_typed(void **state) {
     open_prompt();
     expect("kalam> ");
@@ -261,6 +270,7 @@ static void an_interrupt_stops_a_statement(void **state) {
     leave();
 }
 
+/* Checks that the history file is private, omits statements with passwords, and is loaded by the next session. */
 static void history_keeps_statements_but_no_secrets(void **state) {
     char path[300];
     struct stat st;

@@ -1,5 +1,5 @@
-/* Where statements end: quotes, comments, dollar quotes, parentheses, transactions, backslash
- * lines, and OPTIONS. */
+/* Tests splitting input into statements: quotes, comments, dollar quotes, parentheses, transactions, backslash commands
+ * and the OPTIONS clause. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -10,7 +10,8 @@
 
 #include <stdlib.h>
 
-/* Parts joined by " | ", each with its kind: S, C, or O and what is open. */
+/* Splits `text` and compares the parts, joined by " | ", with `want`. Each part is prefixed with its kind: S for a
+ * statement, C for a backslash command, or O and the unclosed delimiter for an incomplete statement. */
 static void check(const char *text, const char *want) {
     struct kl_buf got = {0};
     size_t pos = 0;
@@ -37,6 +38,7 @@ static void check(const char *text, const char *want) {
     kl_buf_deinit(&got);
 }
 
+/* Checks that semicolons inside comments, strings and quoted identifiers do not end a statement. */
 static void statements(void **state) {
     check("", "");
     check("  \n-- only a comment", "");
@@ -103,8 +105,7 @@ static void commands(void **state) {
     check("SELECT 1\n\\d;", "S SELECT 1\n\\d;");
 }
 
-/* Whatever the bytes: it ends, parts do not overlap, and cutting a text never turns an open
- * statement into two. */
+/* Checks with random input that splitting terminates, and that the parts are non-empty and do not overlap. */
 static void random_texts(void **state) {
     static const char pieces[] = "'\"$;()-/*\\ \nabEBEGIN;COMMIT;$x$";
     srand(5);
@@ -129,6 +130,8 @@ static void random_texts(void **state) {
     }
 }
 
+/* Checks that `text` splits into `sql` and the JSON object `options`. If `sql` is NULL, splitting must fail with a
+ * message that contains `options`. */
 static void check_options(const char *text, const char *sql, const char *options) {
     struct kl_slice got;
     json_t *object = NULL;
@@ -151,6 +154,7 @@ static void check_options(const char *text, const char *sql, const char *options
     json_decref(object);
 }
 
+/* Checks the parsing of the OPTIONS clause of a live query. */
 static void live_options(void **state) {
     check_options("SELECT * FROM a.b;", "SELECT * FROM a.b", "{}");
     check_options(

@@ -1,4 +1,4 @@
-/* Queries in source files, and what asks for their columns. */
+/* Tests type generation: finding queries in source files, and building the probe queries that return their columns. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -21,6 +21,7 @@ static void expect_found(const char *source, const char *expect) {
     assert_string_equal(found.data, expect);
 }
 
+/* Checks which sql templates and watch calls are found in source code, with their line numbers and type names. */
 static void finds_queries(void **state) {
     (void)state;
     expect_found("a.sql`SELECT 1`", "1 : SELECT 1\n");

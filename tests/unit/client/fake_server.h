@@ -1,6 +1,6 @@
-/* A server in a process of its own that answers as the test says: one connection at a time, one
- * callback per request. The callback sees the whole request and writes what it likes; false closes
- * the connection. */
+/* A fake HTTP server that runs in a child process and serves one connection at a time. It calls a test-supplied handler
+ * for each complete request. The handler writes any response to the socket, and returns false to close the
+ * connection. */
 #ifndef KL_TEST_FAKE_SERVER_H
 #define KL_TEST_FAKE_SERVER_H
 
@@ -20,6 +20,7 @@ struct fake_server {
     int port;
 };
 
+/* Writes all bytes to the socket, and stops silently on an error. */
 static inline void fake_write(int fd, const void *bytes, size_t n) {
     const char *p = bytes;
     while (n > 0) {
@@ -32,6 +33,7 @@ static inline void fake_write(int fd, const void *bytes, size_t n) {
     }
 }
 
+/* Writes an HTTP response with the given status and JSON body. */
 static inline void fake_json(int fd, int status, const char *json) {
     char head[200];
     int n = snprintf(head, sizeof(head),
@@ -40,6 +42,7 @@ static inline void fake_json(int fd, int status, const char *json) {
     fake_write(fd, json, strlen(json));
 }
 
+/* Passes each request on a connection to the handler, until the client disconnects or the handler returns false. */
 static inline void fake_serve(int fd, fake_answer answer) {
     static char text[1 << 20];
     size_t len = 0;
@@ -67,6 +70,7 @@ static inline void fake_serve(int fd, fake_answer answer) {
     }
 }
 
+/* Starts a fake server on a free port. Returns its process ID and port. The caller must stop it with fake_stop. */
 static inline struct fake_server fake_start(fake_answer answer) {
     struct fake_server server = {0};
     int listener = listener_open(&server.port);
@@ -86,6 +90,7 @@ static inline struct fake_server fake_start(fake_answer answer) {
     return server;
 }
 
+/* Kills the server's process and waits for it to exit. */
 static inline void fake_stop(struct fake_server *server) {
     kill(server->pid, SIGKILL);
     waitpid(server->pid, NULL, 0);

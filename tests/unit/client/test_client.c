@@ -1,5 +1,5 @@
-/* The client against a server of the test: requests, keep-alive, login and refresh, refusals,
- * hostile answers. */
+/* Tests the HTTP client against a fake server: requests, keep-alive, login and token refresh, errors and malformed
+ * responses. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -25,7 +25,8 @@ static enum kl_rc ask(struct kl_client *client, const char *sql, struct kl_reply
 
 #define EMPTY "{\"status\":\"success\",\"results\":[],\"took\":1.5}"
 
-/* Answers with what was asked, and how often on this connection. */
+/* Responds with one row: the request's SQL, its namespace, the number of requests served so far, and its bearer
+ * token. */
 static bool echo_back(int fd, const char *request, const char *body) {
     static int last_fd_count;
     static char json[8192];
@@ -44,6 +45,7 @@ static bool echo_back(int fd, const char *request, const char *body) {
     return true;
 }
 
+/* Checks that a query sends its SQL, namespace and token, and that invalid UTF-8 and header injection are rejected. */
 static void a_query_and_its_answer(void **state) {
     struct fake_server server = fake_start(echo_back);
     struct kl_client *client = client_for(&server, 5000, -1);
@@ -75,6 +77,7 @@ static bool close_each(int fd, const char *request, const char *body) {
     return false;
 }
 
+/* Checks that the client reconnects if the server closes the connection after each response. */
 static void a_closed_connection_is_opened_again(void **state) {
     struct fake_server server = fake_start(close_each);
     struct kl_client *client = client_for(&server, 5000, -1);
@@ -86,12 +89,14 @@ static void a_closed_connection_is_opened_again(void **state) {
         }
         assert_true(reply.took_ms == 1.5);
         kl_reply_deinit(&reply);
-        usleep(20000); /* the end of the stream arrives */
+        usleep(20000); /* give the close time to reach the client */
     }
     kl_client_free(client);
     fake_stop(&server);
 }
 
+/* Handles login and one token refresh. A query succeeds only with the refreshed token, and never if it contains
+ * "again". */
 static bool login_server(int fd, const char *request, const char *body) {
     static int refreshes;
     if (strncmp(request, "POST /v1/api/auth/login", 23) == 0) {
@@ -116,6 +121,8 @@ static bool login_server(int fd, const char *request, const char *body) {
     return true;
 }
 
+/* Checks that an expired token is refreshed and the query retried, and that a failed refresh returns the original
+ * error. */
 static void an_expired_login_is_renewed_once(void **state) {
     struct fake_server server = fake_start(login_server);
     struct kl_client *client = client_for(&server, 5000, -1);
@@ -129,7 +136,8 @@ static void an_expired_login_is_renewed_once(void **state) {
     assert_int_equal(ask(client, "SELECT 1", &reply, &err), KL_OK);
     assert_false(reply.failed);
     kl_reply_deinit(&reply);
-    assert_int_equal(ask(client, "again", &reply, &err), KL_OK); /* expired, and the refresh is refused */
+    /* the token has expired again, and the server rejects the second refresh */
+    assert_int_equal(ask(client, "again", &reply, &err), KL_OK);
     assert_true(reply.failed);
     assert_string_equal(reply.code, "TOKEN_EXPIRED");
     assert_int_equal(reply.http_status, 401);
@@ -159,6 +167,8 @@ static bool next_token(struct kl_client *client, void *ctx) {
     return text != NULL;
 }
 
+/* Checks that a rejected token is replaced through the renew callback, and that the error is returned if no other token
+ * is available. */
 static void a_refused_token_is_replaced_once(void **state) {
     struct fake_server server = fake_start(picky);
     const char *token = "second";
@@ -179,13 +189,14 @@ static void a_refused_token_is_replaced_once(void **state) {
 }
 
 static bool silent(int fd, const char *request, const char *body) {
-    usleep(3000000); /* longer than the client waits */
+    usleep(3000000); /* longer than the client's timeout */
     return false;
 }
 
 static bool own_port_is_taken;
 
-/* In place of the C library's: has the kernel give the client the very port that it wants to reach. */
+/* Overrides connect() of the C library. If force_self_connect is set, it first binds the socket to the destination
+ * address, so that the client connects to itself. */
 int connect(int fd, const struct sockaddr *to, socklen_t len) {
     if (own_port_is_taken && bind(fd, to, len) != 0) {
         return -1;
@@ -195,7 +206,7 @@ int connect(int fd, const struct sockaddr *to, socklen_t len) {
 
 static void a_connection_to_itself_is_refused(void **state) {
     struct fake_server server;
-    close(listener_open(&server.port)); /* nobody listens there */
+    close(listener_open(&server.port)); /* find a port that has no listener */
     struct kl_client *client = client_for(&server, 2000, -1);
     struct kl_reply reply;
     struct kl_err err = {0};
@@ -206,6 +217,7 @@ static void a_connection_to_itself_is_refused(void **state) {
     kl_client_free(client);
 }
 
+/* Checks that a query ends on a timeout, on cancellation, and if the connection is refused. */
 static void waiting_ends(void **state) {
     struct fake_server server = fake_start(silent);
     struct kl_client *client = client_for(&server, 100, -1);
@@ -225,7 +237,7 @@ static void waiting_ends(void **state) {
     kl_client_free(client);
     fake_stop(&server);
     struct kl_err err = {0};
-    client = client_for(&server, 0, -1); /* nobody listens there now */
+    client = client_for(&server, 0, -1); /* the server has stopped, so the port has no listener */
     assert_int_equal(ask(client, "SELECT 1", &reply, &err), KL_E_IO);
     assert_non_null(strstr(err.msg, "cannot connect"));
     kl_client_free(client);
@@ -240,7 +252,8 @@ static bool stopping(int fd, const char *request, const char *body) {
     return true;
 }
 
-/* One address where nobody listens, one whose server dies of every request, one that stops, and one that answers. */
+/* Checks failover across four addresses: one without a listener, one that drops every request, one that is shutting
+ * down, and one that works. */
 static void the_next_address_is_used(void **state) {
     struct fake_server servers[] = {
         fake_start(hang_up), fake_start(hang_up), fake_start(stopping), fake_start(echo_back)};
@@ -254,7 +267,8 @@ static void the_next_address_is_used(void **state) {
     struct kl_client *client = kl_client_new(&options);
     struct kl_query query = {.sql = KL_S("INSERT"), .namespace_id = "app"};
     struct kl_reply reply;
-    assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_E_IO); /* it may have run */
+    /* not retried, because the write may already have run */
+    assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_E_IO);
     assert_int_equal(kl_client_url(client)->port, servers[2].port);
     query.key = "once";
     assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_OK);
@@ -264,7 +278,8 @@ static void the_next_address_is_used(void **state) {
     fake_stop(&servers[3]);
     query = (struct kl_query){.sql = KL_S("SELECT"), .reads = true};
     assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_OK);
-    assert_true(reply.failed); /* by the one that stops: all others are gone, or go */
+    /* the error comes from the server that is shutting down, because no other server responds */
+    assert_true(reply.failed);
     kl_reply_deinit(&reply);
     kl_client_free(client);
     fake_stop(&servers[1]);
@@ -304,6 +319,7 @@ static void check_reply(const char *body, int status, enum kl_rc want) {
     kl_reply_deinit(&reply);
 }
 
+/* Checks which response bodies are accepted, and which are reported as malformed. */
 static void answers_of_every_shape(void **state) {
     check_reply(EMPTY, 200, KL_OK);
     check_reply("{\"status\":\"success\",\"results\":[{\"row_count\":2,\"message\":\"x\"}],"

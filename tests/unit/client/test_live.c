@@ -1,5 +1,5 @@
-/* Live queries against a WebSocket server of the test: load, changes, compressed and fragmented
- * messages, pings, resume after a loss, hostile messages. */
+/* Tests live queries against a fake WebSocket server: the initial load, changes, compressed and fragmented messages,
+ * pings, resuming after a lost connection, and malformed messages. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -26,6 +26,8 @@ static void send_frame(int fd, int first, struct kl_slice payload) {
 
 static void send_text(int fd, const char *text) { send_frame(fd, 0x81, kl_slice_str(text)); }
 
+/* Completes the WebSocket handshake and sends auth_success. Responds with 401 and returns false if the token is
+ * wrong. */
 static bool accept_ws(int fd, const char *request) {
     const char *key = strstr(request, "Sec-WebSocket-Key: ");
     char name[64], accept[29], head[300];
@@ -55,7 +57,8 @@ static bool recv_all(int fd, uint8_t *to, size_t n) {
     return true;
 }
 
-/* The next frame of the client, unmasked; its opcode, or -1. */
+/* Reads the client's next frame, and stores its unmasked, NUL-terminated payload in `ret`. Returns the opcode, or -1 on
+ * an error. */
 static int read_frame(int fd, char *ret, size_t size) {
     uint8_t head[8], mask[4];
     if (!recv_all(fd, head, 2) || (head[1] & 0x80) == 0) {
@@ -96,8 +99,8 @@ static void send_gzip(int fd, const char *text) {
     kl_buf_deinit(&packed);
 }
 
-/* First connection: two batches, changes, then it breaks. Second: must be asked from the last
- * _seq. */
+/* Plays a scripted session. The first connection gets two batches and some changes, and is then dropped. The second
+ * gets a delete whose id is the `from` option that the client resumed with, followed by an error. */
 static bool story(int fd, const char *request, const char *body) {
     static int connections;
     char text[4096];
@@ -163,6 +166,7 @@ static void expect(struct kl_live *live, enum kl_live_kind kind, struct kl_live_
     }
 }
 
+/* Checks the events of a subscription from the initial load through a reconnect to a final error. */
 static void the_whole_story(void **state) {
     struct fake_server server = fake_start(story);
     struct kl_client *client = client_for(&server, "good");
@@ -187,7 +191,7 @@ static void the_whole_story(void **state) {
     expect(live, KL_LIVE_LOST, &e);
     assert_true(e.message[0] != '\0');
     expect(live, KL_LIVE_ACK, &e);
-    expect(live, KL_LIVE_DELETE, &e); /* its id is the `from` that the server was asked for */
+    expect(live, KL_LIVE_DELETE, &e); /* the row's id is the `from` option that the client sent when resuming */
     assert_string_equal(json_string_value(json_object_get(json_array_get(e.old_values, 0), "id")), "200");
     assert_int_equal(kl_live_next(live, 5000, &e, &err), KL_E_EXEC);
     assert_non_null(strstr(err.msg, "SCHEMA_CHANGED"));
@@ -224,6 +228,8 @@ static const char *const hostile[] = {
     "{\"type\":\"subscription_ack\",\"subscription_id\":\"s1\"}",
 };
 
+/* Sends the next entry of `hostile` on each connection, as a text message if it is JSON, and otherwise as raw frame
+ * bytes. */
 static bool hostile_server(int fd, const char *request, const char *body) {
     static size_t next;
     char text[4096];
@@ -241,6 +247,7 @@ static bool hostile_server(int fd, const char *request, const char *body) {
     return false;
 }
 
+/* Checks that each malformed frame or message fails with KL_E_CORRUPT and a message. */
 static void hostile_messages_are_errors(void **state) {
     struct fake_server server = fake_start(hostile_server);
     struct kl_client *client = client_for(&server, "good");
@@ -287,6 +294,7 @@ static void silence_is_a_timeout(void **state) {
 
 static bool hang_up(int fd, const char *request, const char *body) { return false; }
 
+/* Checks that a subscription fails over to the second address if the first server drops the connection. */
 static void the_next_address_is_used(void **state) {
     struct fake_server first = fake_start(hang_up), second = fake_start(quiet_server);
     struct kl_url urls[2];

@@ -1,5 +1,5 @@
-/* TLS: a certificate that nobody vouches for is refused, one that is trusted works, one for
- * another host does not. */
+/* Tests TLS in the client: a trusted certificate is accepted, and an untrusted one or one for another host is
+ * rejected. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -17,7 +17,7 @@ static X509 *cert;
 static EVP_PKEY *key;
 static char cert_path[300];
 
-/* A self-signed certificate for the names. */
+/* Creates a self-signed certificate with the given subject alternative names, and writes it to cert_path. */
 static void make_certificate(const char *names) {
     X509_free(cert);
     EVP_PKEY_free(key);
@@ -40,6 +40,8 @@ static void make_certificate(const char *names) {
     assert_true(file != NULL && PEM_write_X509(file, cert) == 1 && fclose(file) == 0);
 }
 
+/* Starts a TLS server in a child process. It uses the current certificate, and answers every request with an empty
+ * result. */
 static struct fake_server tls_start(void) {
     struct fake_server server = {0};
     int listener = listener_open(&server.port);
@@ -70,7 +72,7 @@ static struct fake_server tls_start(void) {
     }
 }
 
-/* One query to the host; the error's text, empty on success. */
+/* Sends up to three queries over TLS, and stops at the first error. err->msg is empty if all succeeded. */
 static void ask(const char *host, int port, struct kl_err *err) {
     struct kl_client_options options = {.timeout_ms = 5000, .cancel_fd = -1};
     struct kl_reply reply = {0};
@@ -88,6 +90,7 @@ static void ask(const char *host, int port, struct kl_err *err) {
     kl_client_free(client);
 }
 
+/* Checks that a certificate must be trusted, and must match the host name or IP address. */
 static void certificates_are_verified(void **state) {
     struct kl_err err;
     make_certificate("DNS:localhost,IP:127.0.0.1");

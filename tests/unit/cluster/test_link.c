@@ -1,5 +1,6 @@
-/* Connections between members: what is the same and what differs, messages field by field, large entries in parts,
- * slow peers, reconnecting. Members are links with a loop each, in this process, over loopback. */
+/* Tests connections between cluster nodes: the handshake and its errors, message encoding, large entries that are sent
+ * in parts, slow peers, and reconnecting. Each node is a set of links with its own event loop. All nodes run in this
+ * process and connect over loopback. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -18,6 +19,8 @@
 
 /* ---- keys and greetings ---- */
 
+/* Exchanges a greeting from `from` to `to`, and checks that both sides reach the same result and key. Returns that
+ * result, and stores each side's error. */
 static enum kl_rc greet(
     const struct kl__keys *from, const struct kl__keys *to, struct kl_err *ret_answering, struct kl_err *ret_dialling) {
     struct kl_buf greeting = {0}, verdict = {0};
@@ -35,6 +38,7 @@ static enum kl_rc greet(
     return rc;
 }
 
+/* Checks that the greeting selects a shared key, even during secret rotation, or reports the mismatch to both sides. */
 static void both_ends_learn_which_key_counts_or_what_differs(void **state) {
     struct kl__keys one, same, other_secret, other_cluster, rotated;
     struct kl_err a, b;
@@ -55,6 +59,7 @@ static void both_ends_learn_which_key_counts_or_what_differs(void **state) {
     assert_memory_not_equal(one.list[0].bytes, other_cluster.list[0].bytes, KL__KEY_BYTES);
 }
 
+/* Checks that another protocol version fails on both sides, and that a greeting from another program gets no reply. */
 static void another_protocol_or_program_is_told_apart(void **state) {
     struct kl__keys k;
     struct kl_buf greeting = {0}, verdict = {0};
@@ -62,7 +67,7 @@ static void another_protocol_or_program_is_told_apart(void **state) {
     struct kl_err err;
     kl__keys_init(&k, "prod", KL_S("secret"), KL_SLICE_NONE);
     kl__greeting_put(&greeting, &k);
-    greeting.data[4]++; /* the protocol's number */
+    greeting.data[4]++; /* change the protocol version */
     assert_int_equal(kl__greeting_answer(&k, kl_buf_view(&greeting), &verdict, &key, &err), KL_E_UNSUPPORTED);
     assert_int_equal(kl__verdict_read(&k, kl_buf_view(&verdict), &key, &err), KL_E_UNSUPPORTED);
     kl_buf_clear(&verdict);
@@ -79,7 +84,8 @@ static struct kl__entry *make_entry(uint64_t index, uint64_t term, size_t len) {
     struct kl_buf b;
     kl_buf_init(&b, len + 1);
     assert_true(kl_buf_reserve(&b, len));
-    for (size_t i = 0; i < len; i += sizeof(uint64_t)) { /* no two parts alike */
+    for (size_t i = 0; i < len; i += sizeof(uint64_t)) {
+        /* use distinct contents, so that reordered parts are detected */
         uint64_t word = i * 31 + index;
         memcpy(b.data + i, &word, KL_MIN(len - i, sizeof word));
     }
@@ -97,7 +103,8 @@ static void assert_same_entry(const struct kl__entry *a, const struct kl__entry 
     assert_true(kl_slice_eq(a->bytes, b->bytes));
 }
 
-/* Encodes, reads back, encodes again: the same bytes, and every field that was set arrives. */
+/* Checks that a message has the same bytes after encoding, decoding and encoding again. Also checks truncated and
+ * extended frames. */
 static void pass_through_a_frame(const struct kl__message *m) {
     struct kl_buf body = {0}, again = {0};
     struct kl__arrival a = {0};
@@ -115,9 +122,9 @@ static void pass_through_a_frame(const struct kl__message *m) {
     kl__message_encode(&again, &a.m);
     assert_int_equal(again.len, head);
     assert_memory_equal(again.data, body.data, head);
-    f.body.len--; /* not all of it */
+    f.body.len--; /* truncate the frame by one byte */
     assert_true(kl__arrival_begin(&a, &f, &err) != KL_OK || a.wanted == 1);
-    kl_buf_u8(&body, 7); /* a field of a later version */
+    kl_buf_u8(&body, 7); /* append an unknown field, as a newer version might */
     f.body = kl_buf_view(&body);
     assert_int_equal(kl__arrival_begin(&a, &f, &err) == KL_OK, m->raft.type != RAFT_APPEND_ENTRIES);
     kl__arrival_end(&a);
@@ -125,6 +132,7 @@ static void pass_through_a_frame(const struct kl__message *m) {
     kl_buf_deinit(&again);
 }
 
+/* Checks that each type of Raft message round-trips with all its fields. */
 static void every_message_keeps_all_its_fields(void **state) {
     struct kl__entry *entries[] = {make_entry(8, 3, 10), make_entry(9, 4, 0), make_entry(10, 4, 1000)};
     struct kl__message append = {.clock_ms = -5, .entries = entries, .raft = {.type = RAFT_APPEND_ENTRIES}};
@@ -160,7 +168,7 @@ static void every_message_keeps_all_its_fields(void **state) {
     }
 }
 
-/* ---- members ---- */
+/* ---- nodes ---- */
 
 struct member {
     struct kl_loop *loop;
@@ -168,11 +176,11 @@ struct member {
     struct kl__keys keys;
     struct kl__hello self;
     char address[32];
-    const char *refusal;                    /* what it answers to every hello, or NULL */
-    _Atomic unsigned votes, appends, beats; /* that came */
-    _Atomic unsigned appends_at_vote;       /* when the last vote came */
-    _Atomic uint64_t last_index;            /* of the last entry that came */
-    struct kl__entry *expected;             /* the next append has it, if set */
+    const char *refusal; /* reason with which this node rejects every hello, or NULL to accept them */
+    _Atomic unsigned votes, appends, beats; /* numbers of vote requests, appends and heartbeats received */
+    _Atomic unsigned appends_at_vote; /* number of appends that had been received when the last vote request arrived */
+    _Atomic uint64_t last_index;      /* index of the last entry received */
+    struct kl__entry *expected;       /* if not NULL, the entry that the next append must contain */
     _Atomic bool stuck;
     sem_t unstick;
 };
@@ -204,7 +212,8 @@ static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {}
 
 static const struct kl__links_ops ops = {on_hello, on_connected, on_message, on_frame, NULL};
 
-/* Ports are found once, so that a member can come back where it was. */
+/* Initializes nodes 1 and 2 with free ports. The ports are chosen only once, so that a restarted node keeps its
+ * address. */
 static void place(struct member *a, struct member *b) {
     int port_a, port_b, fd_a = listener_open(&port_a), fd_b = listener_open(&port_b);
     close(fd_a);
@@ -231,7 +240,7 @@ static void start(struct member *m, const char *cluster, const char *secret, con
     assert_int_equal(kl_loop_start(m->loop), KL_OK);
 }
 
-/* Runs `what` on the member's loop, and waits for it. */
+/* A function call that on_loop() runs on a node's event loop and waits for. */
 struct call {
     struct kl_task task;
     struct member *m;
@@ -298,6 +307,7 @@ static void votes_pass_both_ways(struct member *a, struct member *b) {
     WAIT_FOR(a->votes > at_a && b->votes > at_b);
 }
 
+/* Checks that two nodes connect, and reconnect after either of them restarts. */
 static void members_find_each_other_and_again_after_a_restart(void **state) {
     struct member a, b;
     place(&a, &b);
@@ -310,7 +320,7 @@ static void members_find_each_other_and_again_after_a_restart(void **state) {
     assert_true(state_of(&a, &b).problem[0] != 0);
     start(&b, "prod", "secret", &a);
     votes_pass_both_ways(&a, &b);
-    stop(&a); /* now the one that dials */
+    stop(&a); /* now restart the node that initiates the connection */
     start(&a, "prod", "secret", &b);
     votes_pass_both_ways(&a, &b);
     assert_string_equal(state_of(&a, &b).problem, "");
@@ -318,13 +328,14 @@ static void members_find_each_other_and_again_after_a_restart(void **state) {
     stop(&b);
 }
 
-/* A large entry, and a vote that is sent after it. */
+/* Sends the entry that the peer expects, followed by a vote request. */
 static void send_large_and_vote(struct member *m, void *arg) {
     struct member *to = arg;
     send_entry(m->links, to, to->expected);
     send_vote(m, to);
 }
 
+/* Checks that a vote request and heartbeats overtake a 30 MiB entry that is still being sent. */
 static void large_entries_hold_up_neither_votes_nor_heartbeats(void **state) {
     struct member a, b;
     place(&a, &b);
@@ -363,6 +374,8 @@ static void send_many(struct member *m, void *arg) {
     }
 }
 
+/* Checks that the sender queues a bounded number of entries for a blocked peer, and that the link recovers
+ * afterwards. */
 static void a_slow_peer_holds_little_memory(void **state) {
     struct member a, b;
     struct kl__entry *entries[MANY];
@@ -396,6 +409,8 @@ static void a_slow_peer_holds_little_memory(void **state) {
     stop(&b);
 }
 
+/* Checks that a peer with another secret or cluster id, or one that rejects the hello, stays disconnected, and that the
+ * reason is reported. */
 static void who_differs_is_refused_and_both_say_why(void **state) {
     static const struct {
         const char *cluster, *secret, *refusal, *at_a, *at_b;
@@ -412,7 +427,8 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
         start(&b, cases[i].cluster, cases[i].secret, &a);
         WAIT_FOR(strstr(state_of(&a, &b).problem, cases[i].at_a));
         WAIT_FOR(!cases[i].at_b || strstr(state_of(&b, &a).problem, cases[i].at_b));
-        WAIT_FOR(!state_of(&a, &b).connected); /* it accepts a hello of b, until it reads the refusal */
+        /* node a accepts the hello of node b, and counts as connected until it reads the rejection */
+        WAIT_FOR(!state_of(&a, &b).connected);
         assert_false(state_of(&b, &a).connected);
         stop(&a);
         stop(&b);
@@ -420,7 +436,8 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
 }
 
 static void who_is_looked_for_elsewhere_asks_itself(void **state) {
-    struct member a, b, elsewhere = {.self.node = 2, .address = "127.0.0.1:1"}; /* nobody is there */
+    /* a wrong address for node 2, with no listener */
+    struct member a, b, elsewhere = {.self.node = 2, .address = "127.0.0.1:1"};
     place(&a, &b);
     assert_int_equal(b.self.node, elsewhere.self.node);
     start(&a, "prod", "secret", &elsewhere);
@@ -430,7 +447,7 @@ static void who_is_looked_for_elsewhere_asks_itself(void **state) {
     stop(&b);
 }
 
-/* ---- an impostor: it knows the protocol, and has a certificate in place of the secret ---- */
+/* ---- an impostor that speaks the protocol, but has a certificate instead of the cluster secret ---- */
 
 struct impostor {
     int fd, port;
@@ -453,6 +470,8 @@ static SSL_CTX *with_a_certificate(void) {
     return ctx;
 }
 
+/* Thread function of the impostor: accepts one greeting, tries a TLS handshake with a certificate, and records whether
+ * the node sent any data. */
 static void *pretend(void *arg) {
     struct impostor *i = arg;
     struct kl__keys keys;
@@ -461,7 +480,8 @@ static void *pretend(void *arg) {
     char greeting[KL__GREETING_BYTES];
     int fd = accept(i->fd, NULL, NULL);
     KL_ASSERT(recv(fd, greeting, sizeof greeting, MSG_WAITALL) == sizeof greeting);
-    kl__keys_init(&keys, "prod", KL_S("secret"), KL_SLICE_NONE); /* only to say that all is well */
+    /* the real secret is used only to produce a successful reply to the greeting */
+    kl__keys_init(&keys, "prod", KL_S("secret"), KL_SLICE_NONE);
     KL_ASSERT(kl__greeting_answer(&keys, kl_slice(greeting, sizeof greeting), &verdict, &key, NULL) == KL_OK);
     KL_ASSERT(send(fd, verdict.data, verdict.len, 0) == (ssize_t)verdict.len);
     SSL_CTX *ctx = with_a_certificate();

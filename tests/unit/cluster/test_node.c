@@ -1,5 +1,5 @@
-/* Three members in this process, over loopback: entries come out everywhere in one order, whoever stops, comes back or
- * is cut off. The engine is played by a list of what it was given. */
+/* Tests a three-node cluster in this process, connected over loopback. Every node must apply the same entries in the
+ * same order, even if nodes stop, restart or are disconnected. A fake engine records the entries that it receives. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -19,24 +19,27 @@
 #define MEMBERS 3
 #define ENTRIES_MAX 20000
 
-/* What a member's store has: it outlives the member. Entries begin with a number, which is all that is kept. */
+/* Fake engine and store of one node, which survive the node's restarts. Each entry starts with a number, and only that
+ * number is recorded. */
 struct engine {
-    struct kl_cluster *_Atomic cluster; /* NULL: stopped */
+    struct kl_cluster *_Atomic cluster; /* NULL while the node is stopped */
     pthread_mutex_t lock;
-    uint32_t entries[ENTRIES_MAX]; /* guarded by lock */
-    size_t n;                      /* guarded by lock */
-    struct kl_position applied;    /* guarded by lock */
-    _Atomic uint64_t leads;        /* term */
+    uint32_t entries[ENTRIES_MAX]; /* numbers of the applied entries; protected by lock */
+    size_t n;                      /* number of applied entries; protected by lock */
+    struct kl_position applied;    /* position of the last applied entry; protected by lock */
+    _Atomic uint64_t leads;        /* term in which this node is the leader, or 0 if it is not the leader */
     _Atomic bool failed, filled;
     struct kl_cluster_peer at;
     char folder[200], rpc_addr[32], api_addr[48];
 };
 static struct engine engines[MEMBERS];
 static uint32_t next_number;
-static unsigned unknown; /* writes without a verdict: they may be there twice */
+/* number of writes with an unknown outcome; each was retried and may have been applied twice */
+static unsigned unknown;
 static int64_t replace_ms;
 static uint64_t log_keep_bytes;
-static int64_t election_ms; /* short where elections are the matter, long where none may come */
+/* election timeout; short in tests of elections, and long in tests where no election may occur */
+static int64_t election_ms;
 
 static void apply(struct engine *e, struct kl_position at, struct kl_slice bytes) {
     pthread_mutex_lock(&e->lock);
@@ -81,7 +84,7 @@ static void on_failed(void *ctx, const struct kl_err *err) { ((struct engine *)c
 
 static void on_filled(void *ctx) { ((struct engine *)ctx)->filled = true; }
 
-/* One file: the position, then the entries. */
+/* Writes a checkpoint that consists of one file: the applied position, followed by the entry numbers. */
 static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
     struct engine *e = ctx;
     struct kl_buf b = {0};
@@ -103,8 +106,9 @@ static const struct kl_cluster_ops ops = {.committed = on_committed,
     .filled = on_filled,
     .checkpoint = make_checkpoint};
 
-/* ---- members ---- */
+/* ---- nodes ---- */
 
+/* Opens the cluster node of `e` with the given secret, and with the other engines as its peers. Returns the result. */
 static enum kl_rc open_member(struct engine *e, const char *secret, struct kl_err *err) {
     struct kl_cluster_peer peers[MEMBERS - 1];
     struct kl_cluster *c = NULL;
@@ -153,6 +157,7 @@ static void stop(struct engine *e) {
     }
 }
 
+/* Sets up a test: resets the settings, and gives each engine a free port and an empty directory. Starts no node. */
 static int new_cluster(void **state) {
     char command[300];
     int ports[MEMBERS], fds[MEMBERS];
@@ -211,8 +216,10 @@ static struct engine *leader(void) {
     return e;
 }
 
-/* ---- writes, as the engine's writer makes them ---- */
+/* ---- writes, as the writer thread performs them ---- */
 
+/* Commits an entry of `len` bytes that starts with `number` on node `e`, and applies it on success. Returns the result
+ * of the commit. */
 static enum kl_rc write_at(struct engine *e, uint32_t number, size_t len) {
     struct kl_buf entry;
     struct kl_position at = {77, 7};
@@ -233,14 +240,14 @@ static enum kl_rc write_at(struct engine *e, uint32_t number, size_t len) {
     return rc;
 }
 
-/* Numbers from next_number on, each until it is acknowledged by somebody. */
+/* Commits the next n numbers, and retries each on the current leader until it is acknowledged. */
 static void write_some(unsigned n) {
     for (unsigned i = 0; i < n; i++) {
         enum kl_rc rc;
         while ((rc = write_at(leader(), next_number, 100)) != KL_OK) {
             assert_true(rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN);
             unknown += rc == KL_E_COMMIT_UNKNOWN;
-            usleep(1000); /* the engine runs no command until its role is told again */
+            usleep(1000); /* back off, as the real engine runs no command until it is notified of its new role */
         }
         next_number++;
     }
@@ -256,7 +263,8 @@ static bool is_even(void) {
     return least == most;
 }
 
-/* All that run have the same entries in the same order; each number is there, and twice only if that was possible. */
+/* Asserts that all running nodes have the same entries in the same order. Every number must be present, and duplicates
+ * are allowed only for writes with an unknown outcome. */
 static void assert_same_entries(void) {
     WAIT_FOR(is_even());
     struct engine *a = leader();
@@ -277,6 +285,8 @@ static void assert_same_entries(void) {
     }
 }
 
+/* Checks that all nodes apply entries in the same order, and that only the leader accepts writes and holds a read
+ * lease. */
 static void entries_come_out_at_all_in_one_order(void) {
     write_some(300);
     assert_same_entries();
@@ -322,6 +332,8 @@ static bool wait_for_read(struct engine *e, struct kl_loop *loop) {
     return r.ok;
 }
 
+/* Checks that after a read barrier, any node has applied all acknowledged writes, and that the barrier fails without a
+ * quorum. */
 static void a_read_anywhere_sees_what_was_acknowledged_before(void) {
     struct kl_loop *loop = kl_loop_new(1);
     assert_int_equal(kl_loop_start(loop), KL_OK);
@@ -343,6 +355,7 @@ static void a_read_anywhere_sees_what_was_acknowledged_before(void) {
     kl_loop_free(loop);
 }
 
+/* Checks that every node receives the status report of every other node. */
 static void each_hears_what_the_others_tell_of_themselves(void) {
     for (size_t i = 0; i < MEMBERS; i++) {
         struct kl_cluster_report r = kl_cluster_no_report;
@@ -369,6 +382,7 @@ static void three_members_are_one(void **state) {
     a_read_anywhere_sees_what_was_acknowledged_before();
 }
 
+/* Checks that a new leader is elected when the leader stops, and that a restarted node catches up. */
 static void another_takes_over_and_who_comes_back_catches_up(void **state) {
     start_all();
     write_some(100);
@@ -379,7 +393,7 @@ static void another_takes_over_and_who_comes_back_catches_up(void **state) {
     start(first);
     write_some(100);
     assert_same_entries();
-    for (size_t i = 0; i < MEMBERS; i++) { /* one after the other, as in a rolling update */
+    for (size_t i = 0; i < MEMBERS; i++) { /* restart the nodes one at a time, as in a rolling upgrade */
         stop(&engines[i]);
         write_some(20);
         start(&engines[i]);
@@ -418,6 +432,8 @@ static void say_durable(void) {
     }
 }
 
+/* Checks that log compaction keeps the entries that a stopped node still needs, and discards them once it has caught
+ * up. */
 static void the_log_keeps_what_a_member_lacks(void **state) {
     log_keep_bytes = 1 << 20;
     start_all();
@@ -428,14 +444,14 @@ static void the_log_keeps_what_a_member_lacks(void **state) {
     uint64_t had = applied_of(away).index;
     write_some(50);
     say_durable();
-    WAIT_FOR(first_index(l) > 1 || !l->leads); /* only who leads knows how far it was */
+    WAIT_FOR(first_index(l) > 1 || !l->leads); /* only the leader knows how much of the log the stopped node has */
     for (size_t i = 0; i < MEMBERS; i++) {
         assert_true(&engines[i] == away || first_index(&engines[i]) <= had + 1);
     }
     start(away);
     for (size_t i = 0; i < MEMBERS; i++) {
         WAIT_FOR((write_some(1), say_durable(), first_index(&engines[i]) > had + 1));
-        stop(&engines[i]); /* it begins again with a log that has no first entry */
+        stop(&engines[i]); /* restart the node with a compacted log */
         start(&engines[i]);
     }
     write_some(10);
@@ -449,13 +465,15 @@ static void all_stop_and_go_on_where_they_were(void **state) {
     for (size_t i = 0; i < MEMBERS; i++) {
         stop(&engines[i]);
     }
-    engines[0].n = 0; /* a store that lost all that it had not written out */
+    engines[0].n = 0; /* simulate a store that lost all its unflushed data */
     engines[0].applied = (struct kl_position){0};
     start_all();
     write_some(10);
     assert_same_entries();
 }
 
+/* Checks that a leader without a quorum acknowledges no write and steps down, and that the cluster recovers
+ * afterwards. */
 static void without_a_majority_nothing_is_acknowledged(void **state) {
     start_all();
     write_some(10);
@@ -499,7 +517,7 @@ static void one_with_another_secret_stays_outside(void **state) {
     assert_int_equal(open_member(&engines[2], "another", &err), KL_OK);
     WAIT_FOR((kl_cluster_state(engines[0].cluster, &s), s.members[1].reachable));
     assert_false(s.members[2].reachable);
-    assert_int_equal(s.term, 0); /* no cluster begins without one of its members */
+    assert_int_equal(s.term, 0); /* the cluster does not bootstrap until all its nodes are connected */
     stop(&engines[2]);
     start(&engines[2]);
     write_some(10);
@@ -522,7 +540,7 @@ static void lost_data_make_no_second_cluster(void **state) {
     assert_same_entries();
 }
 
-/* The leader counts on the vote of the member, as it is now. */
+/* Returns true if the leader considers the node, with its current member id, a voter. */
 static bool votes(struct engine *e) {
     struct kl_cluster_state own, s;
     kl_cluster_state(e->cluster, &own);
@@ -543,6 +561,7 @@ static void lose_data(struct engine *e) {
     start(e);
 }
 
+/* Checks that a node that lost its data directory is replaced automatically, and becomes a voter again. */
 static void who_lost_the_data_gets_them_again(void **state) {
     replace_ms = 300;
     start_all();
@@ -553,12 +572,13 @@ static void who_lost_the_data_gets_them_again(void **state) {
     write_some(20);
     WAIT_FOR(votes(lost));
     assert_same_entries();
-    stop(other); /* the vote of the new one is needed now */
+    stop(other); /* the quorum now requires the replaced node */
     write_some(20);
     assert_same_entries();
     start(other);
     assert_same_entries();
-    while (leader() != lost) { /* which takes in the next one without having been restarted */
+    while (leader() != lost) {
+        /* make the replaced node the leader, so that it handles the next replacement without a restart in between */
         struct engine *l = leader();
         stop(l);
         start(l);
@@ -568,6 +588,7 @@ static void who_lost_the_data_gets_them_again(void **state) {
     assert_same_entries();
 }
 
+/* Waits until the node has received a snapshot, installs the snapshot in the fake engine, and restarts the node. */
 static void start_from_checkpoint(struct engine *e) {
     kl_autofree char *store = kl_xprintf("%s/store", e->folder), *file = kl_xprintf("%s/entries", store);
     struct kl_buf b = {0};
@@ -586,6 +607,8 @@ static void start_from_checkpoint(struct engine *e) {
     start(e);
 }
 
+/* Checks that the log kept for a stopped node is limited by log_keep_bytes, and that the node then catches up by
+ * snapshot transfer. */
 static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void **state) {
     struct kl_cluster_state s;
     election_ms = 600;
@@ -606,15 +629,15 @@ static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void 
     start(away);
     WAIT_FOR(away->filled);
     uint64_t first = first_index(l);
-    write_some(20); /* behind the checkpoint */
+    write_some(20); /* entries that follow the checkpoint */
     stop(l);
     start_from_checkpoint(away);
     WAIT_FOR((kl_cluster_state(away->cluster, &s), s.term >= term && s.first_index > first));
-    write_some(20); /* which needs it */
+    write_some(20); /* with the old leader stopped, these commits require the restored node */
     assert_same_entries();
 }
 
-/* ---- files and questions ---- */
+/* ---- file transfers and requests between nodes ---- */
 
 #define FILE_BYTES ((size_t)5 << 20)
 
@@ -626,7 +649,7 @@ static enum kl_rc open_served(void *ctx, const char *rest, int *ret_fd, struct k
 
 static enum kl_rc answer_backwards(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
-    if (strcmp(rest, "never") == 0) { /* until the member stops */
+    if (strcmp(rest, "never") == 0) { /* block until the node stops */
         WAIT_FOR(!((struct engine *)ctx)->cluster);
     }
     kl_buf_printf(answer, "%u:", from);
@@ -660,6 +683,7 @@ static enum kl_rc fetch(
     return rc;
 }
 
+/* Checks fetching files from another node and sending it requests, including errors and timeouts. */
 static void files_and_questions_pass_between_members(void **state) {
     struct kl_err err;
     struct kl_buf answer = {0};
@@ -674,7 +698,7 @@ static void files_and_questions_pass_between_members(void **state) {
     assert_int_equal(fetch(b, a, "empty", NULL, &err), KL_OK);
     assert_int_equal(fetch(b, a, "none", NULL, &err), KL_E_FILE_NOT_FOUND);
     assert_string_equal(err.msg, "there is no none");
-    assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* it serves nothing */
+    assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* node b has not registered a handler */
 
     struct kl_until until = soon();
     struct kl_peer_question q = {.node = 1, .name = "test/now", .text = KL_S("abc"), .until = &until};
@@ -686,10 +710,10 @@ static void files_and_questions_pass_between_members(void **state) {
     assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_E_NOT_FOUND);
     kl_buf_deinit(&answer);
     struct kl_cluster *c = a->cluster;
-    a->cluster = NULL; /* the one that never answers does now */
+    a->cluster = NULL; /* this unblocks the handler of "test/never" */
     kl_cluster_stop(c);
     kl_cluster_free(c);
-    until = soon(); /* it would wait for the member to come back */
+    until = soon(); /* without a deadline, the fetch would wait for the node to restart */
     assert_int_equal(fetch(b, a, "large", &until, &err), KL_E_TIMEOUT);
 }
 

@@ -1,4 +1,5 @@
-/* The log on disk: what was confirmed comes back, a torn end is dropped, damage is refused. */
+/* Tests the Raft log on disk: synced entries survive a restart, a torn tail is discarded, and corruption is
+ * reported. */
 #include "cluster/raft_log.h"
 #include "cluster/segment.h"
 #include "../wait.h"
@@ -19,7 +20,7 @@ static _Atomic uint64_t synced;
 static uint64_t number;
 static size_t segment_bytes;
 
-/* The entries that a log has, by index. */
+/* The contents of a log: the last index, and the term and value of each entry by index. */
 struct content {
     uint64_t last, terms[MOST];
     uint32_t values[MOST];
@@ -69,7 +70,7 @@ static void reopen(void) {
     }
 }
 
-/* Entries from `index` on, in one append; each has `bytes`, which begin with a number of its own. */
+/* Appends n entries in one call, starting at `index`. Each entry has `bytes` bytes and starts with a unique value. */
 static void append(uint64_t index, unsigned n, uint64_t term, size_t bytes) {
     static uint32_t value;
     struct kl__entry *entries[64];
@@ -133,13 +134,14 @@ static int teardown(void **state) {
     return kl_dir_remove(FOLDER) != KL_OK;
 }
 
+/* Checks that the term, the vote and the entries survive a restart, including entries that replaced earlier ones. */
 static void test_comes_back(void **state) {
     assert_int_equal(found.term, 0);
     assert_true(kl__raft_log_vote(log_, 3, 77));
     append(1, 10, 3, 100);
     append(11, 1, 3, 200000);
     append(12, 5, 3, 4);
-    append(8, 3, 4, 100); /* others from 8 on */
+    append(8, 3, 4, 100); /* replaces the entries from index 8 on */
     assert_true(kl__raft_log_vote(log_, 5, 0));
     assert_readable(1, 10);
     reopen();
@@ -153,6 +155,7 @@ static void test_comes_back(void **state) {
     assert_readable(1, 12);
 }
 
+/* Checks random appends, replacements and restarts in a log that spans many segments. */
 static void test_many_segments(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
@@ -163,7 +166,7 @@ static void test_many_segments(void **state) {
         unsigned n = 1 + (unsigned)(random >> 33) % 20;
         append(i, n, 1 + number / 10, 4 + (random >> 40) % 900);
         i += n;
-        if (random >> 61 == 0) { /* a new leader replaces some */
+        if (random >> 61 == 0) { /* simulate a new leader that replaces the last entries */
             i -= KL_MIN(i - 1, (random >> 50) % 40);
         }
         if (random >> 59 == 9) {
@@ -179,9 +182,9 @@ static void test_many_segments(void **state) {
     assert_readable(1, written.last);
 }
 
-/* ---- a disk that fails ---- */
+/* ---- disk failures ---- */
 
-static struct kl_buf whole; /* the file before it was changed */
+static struct kl_buf whole; /* contents of the segment file that the test corrupts */
 static char path[512];
 
 static void load(uint32_t segment) {
@@ -198,7 +201,7 @@ static void store(size_t len) {
     fclose(f);
 }
 
-/* Opens the log as a crash may have left it, and closes it. */
+/* Opens the log in its current state on disk, and closes it again. Returns the result of opening it. */
 static enum kl_rc try_log(void) {
     enum kl_rc rc = open_log(NULL);
     kl__raft_log_close(log_);
@@ -206,7 +209,8 @@ static enum kl_rc try_log(void) {
     return rc;
 }
 
-/* The last sync wrote entries 4 and 5; whatever of it is lost, 1 to 3 are there, and nothing that was not written. */
+/* Truncates and corrupts the last sync, which wrote entries 4 and 5, at every byte. Entries 1 to 3 must always be
+ * recovered, and no entry may differ from the one written. */
 static void test_every_byte(void **state) {
     assert_true(kl__raft_log_vote(log_, 2, 5));
     append(1, 3, 2, 4);
@@ -230,7 +234,7 @@ static void test_every_byte(void **state) {
         assert_same(1, replayed.last);
         whole.data[i] = (char)(whole.data[i] ^ 1 << i % 8);
     }
-    /* A byte before it, which was confirmed: later records say so. */
+    /* Corruption before the last sync is an error, because later records prove that those bytes had been synced. */
     for (size_t i = 0; i < confirmed; i++) {
         whole.data[i] = (char)(whole.data[i] ^ 4);
         store(whole.len);
@@ -242,6 +246,7 @@ static void test_every_byte(void **state) {
     assert_same(1, 5);
 }
 
+/* Checks that a truncated, empty or missing segment before the end of the log is reported as corruption. */
 static void test_lost_segment(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
@@ -256,7 +261,7 @@ static void test_lost_segment(void **state) {
     for (uint32_t segment = 1; segment < 5; segment++) {
         load(segment);
         size_t end = whole.len;
-        while (whole.data[end - 1] == 0) { /* filled ahead */
+        while (whole.data[end - 1] == 0) { /* skip the zeros with which the segment was preallocated */
             end--;
         }
         store(end - 1);
@@ -264,12 +269,14 @@ static void test_lost_segment(void **state) {
         store(0);
         assert_int_equal(try_log(), KL_E_CORRUPT);
         remove(path);
-        assert_int_equal(try_log(), segment == 1 ? KL_OK : KL_E_CORRUPT); /* the core misses the first entries */
+        /* a missing first segment is detected later, by the Raft core */
+        assert_int_equal(try_log(), segment == 1 ? KL_OK : KL_E_CORRUPT);
         store(whole.len);
     }
 }
 
-/* The files that go are written again, over what they had. The first time nothing goes: the base cannot be written. */
+/* Checks log compaction, which recycles old segment files by overwriting them. The first compaction must discard
+ * nothing, because its base file cannot be written. */
 static void test_forgets(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
@@ -285,7 +292,7 @@ static void test_forgets(void **state) {
             kl__raft_log_forget(log_, &base, i - 20);
         }
         if (i == 39) {
-            assert_true(kl__raft_log_vote(log_, 1, 6)); /* that job is done */
+            assert_true(kl__raft_log_vote(log_, 1, 6)); /* the vote blocks until the compaction attempt has finished */
             assert_readable(1, 40);
             assert_int_equal(rmdir(FOLDER "/base"), 0);
         }
@@ -306,13 +313,13 @@ static void test_forgets(void **state) {
     struct kl_err err;
     kl__raft_log_close(log_);
     log_ = NULL;
-    for (off_t bytes = 38; bytes >= 0; bytes--) { /* a base that is cut short */
+    for (off_t bytes = 38; bytes >= 0; bytes--) { /* a truncated base file is corrupt at every length */
         assert_int_equal(truncate(FOLDER "/base", bytes), 0);
         assert_int_equal(open_log(&err), KL_E_CORRUPT);
     }
 }
 
-/* What could not be synced is not confirmed, nor anything after it. */
+/* Checks that after a failed sync, neither that append nor any later append or vote is acknowledged. */
 static void test_failing_disk(void **state) {
     assert_true(kl__raft_log_vote(log_, 1, 6));
     append(1, 2, 1, 50);
@@ -333,9 +340,10 @@ static void test_failing_disk(void **state) {
     assert_same(1, replayed.last);
 }
 
-/* The reserve takes some appends, the rest waits; votes pass them. */
+/* Checks a full disk: appends use the reserve until it is exhausted and then wait, while votes bypass the waiting
+ * appends. */
 static void test_full_disk(void **state) {
-    segment_bytes = 1 << 20; /* 64 KB of reserve */
+    segment_bytes = 1 << 20; /* this segment size gives a reserve of 64 KB */
     reopen();
     assert_true(kl__raft_log_vote(log_, 1, 6));
     kl_fault_set("raft_log.room:1+");
@@ -351,7 +359,8 @@ static void test_full_disk(void **state) {
     sync_log();
     assert_int_equal(kl__raft_log_room(log_), KL_ROOM_AMPLE);
 
-    /* After a start it has no reserve, and a vote waits too. What waits at the end was never confirmed. */
+    /* After a restart on a full disk there is no reserve, so a vote has to wait too. An append that is still waiting
+     * when the log closes was never acknowledged, and is dropped. */
     kl_fault_set("raft_log.room:1+");
     reopen();
     assert_int_equal(found.term, 2);

@@ -1,4 +1,5 @@
-/* What people make of a cluster's state: how far each member is, and whether one may be stopped. */
+/* Tests the status that is derived from a cluster's state for operators: each node's lag and progress, and whether it
+ * is safe to stop the node. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -9,7 +10,7 @@
 
 #include <stdlib.h>
 
-/* Three that are well, seen by the first; the third leads. */
+/* Returns the state of a healthy three-node cluster as node 1 sees it. Node 3 is the leader. */
 static struct kl_cluster_state well(void) {
     struct kl_cluster_state s = {.leader = 3, .last_index = 50000, .commit_index = 50000, .n_members = 3};
     for (uint16_t i = 0; i < 3; i++) {
@@ -50,7 +51,7 @@ static void one_of_three_may_be_stopped(void **state) {
 
 static void with_one_away_the_others_must_stay(void **state) {
     struct kl_cluster_state s = well();
-    s.members[1].silent_ms = 1500; /* still connected, and silent: it may hang */
+    s.members[1].silent_ms = 1500; /* the node is still connected but not responding, as if it were hung */
     s.members[1].report.applied_index = 20000;
     assert_is(&s, 1, "offline", 30000, 40);
     assert_keeps(&s, 0, "server 2 does not answer: without this one too, nobody can write");
@@ -61,9 +62,10 @@ static void with_one_away_the_others_must_stay(void **state) {
     assert_keeps(&s, 0, "the cluster has no leader: wait until it has one");
 }
 
+/* Checks that a node that is catching up or is not yet a voter does not count toward the quorum. */
 static void one_that_catches_up_does_not_count_yet(void **state) {
     struct kl_cluster_state s = well();
-    s.members[1].report.lag_entries = 10000; /* what a busy second makes */
+    s.members[1].report.lag_entries = 10000; /* a lag that one second of heavy load can produce */
     assert_is(&s, 1, "active", 10000, -1);
     assert_keeps(&s, 2, "");
     s.members[1].report.lag_entries = 20000;
@@ -94,7 +96,7 @@ static void a_member_never_heard_is_unknown(void **state) {
         (struct kl_cluster_member){.node = 2, .votes = true, .silent_ms = -1, .report = kl_cluster_no_report};
     assert_is(&s, 1, "offline", -1, -1);
     assert_int_equal(kl_cluster_quorum_silence_ms(&s), -1);
-    s.members[1].last_index = 49990; /* the leader knows what it has */
+    s.members[1].last_index = 49990; /* the leader knows the node's last log index even without a report */
     assert_is(&s, 1, "offline", 10, -1);
 }
 

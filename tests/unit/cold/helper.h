@@ -1,5 +1,5 @@
-/* What the tests of segments share: a table with every type, rows for it, a writer and a reader of
- * files in a fresh folder. The catalog's helper brings the table. */
+/* Shared helpers of the segment tests: a table with every column type, random rows for it, and functions that write and
+ * verify segment files. The catalog tests' fixture provides the catalog and the temporary directory. */
 #ifndef KL_TEST_COLD_HELPER_H
 #define KL_TEST_COLD_HELPER_H
 
@@ -10,6 +10,8 @@
 
 #include <math.h>
 
+/* Returns the path of `name` in the fixture's directory. The result is a static buffer that is reused after four
+ * calls. */
 static inline const char *file_in_world(const char *name) {
     static char path[4][1024];
     static unsigned next;
@@ -18,6 +20,7 @@ static inline const char *file_in_world(const char *name) {
     return p;
 }
 
+/* Creates a kl_cold with access to the fixture's directory and the given cache size. The caller must free it. */
 static inline struct kl_cold *cold_new(size_t cache_bytes) {
     const char *folders[] = {world.path};
     return kl_cold_new(&(struct kl_cold_options){.folders = folders, .n_folders = 1, .cache_bytes = cache_bytes});
@@ -35,11 +38,13 @@ struct rows {
     struct row *rows;
     size_t n, at;
     struct kl_arena arena;
-    size_t fail_at;         /* after so many rows; 0: never */
-    _Atomic bool cancelled; /* set after cancel_at rows */
+    size_t fail_at;         /* number of rows after which the source fails, or 0 to never fail */
+    _Atomic bool cancelled; /* cancellation flag of the write; set after cancel_at rows */
     size_t cancel_at;
 };
 
+/* Produces the next row: its four header values, then its columns. Returns KL_E_END after the last row, or the injected
+ * error. */
 static inline enum kl_rc rows_next(struct kl_source *base, struct kl_val *out, struct kl_err *err) {
     struct rows *r = (struct rows *)base;
     if (r->at == r->n) {
@@ -59,8 +64,11 @@ static inline enum kl_rc rows_next(struct kl_source *base, struct kl_val *out, s
     memcpy(out + 4, row->vals, r->table->n_cols * sizeof(*out));
     return KL_OK;
 }
+
+/* Does nothing, because rows_deinit frees the rows. */
 static inline void rows_close(struct kl_source *base) {}
 
+/* Returns a random UTF-8 string of at most about `max` bytes, allocated in the arena. */
 static inline struct kl_slice random_text(struct kl_arena *a, size_t max) {
     static const char *const chars[] = {"a", "b", "z", "\xc3\xb6", "\xe6\x97\xa5", "\xf0\x9f\x98\x80", "'", "\"", "\\",
         "\x01", "\xf4\x8f\xbf\xbf", "\x7f", "$1"};
@@ -73,12 +81,14 @@ static inline struct kl_slice random_text(struct kl_arena *a, size_t max) {
     return s;
 }
 
+/* Returns a random double. Half of the results are edge cases such as -0.0, NaN and the infinities. */
 static inline double random_double(void) {
     static const double edges[] = {
         0.0, -0.0, 1.0, -1.5, INFINITY, -INFINITY, NAN, -NAN, 5e-324, 1.7976931348623157e308, 0.1};
     return seeded_below(2) ? edges[seeded_below(KL_LEN(edges))] : (double)(int64_t)seeded_u64() / 1024;
 }
 
+/* Returns a random integer from min to max inclusive, with a bias toward both limits. */
 static inline int64_t random_in(int64_t min, int64_t max) {
     uint64_t pick = seeded_below(8), range = (uint64_t)max - (uint64_t)min;
     return pick == 0             ? min
@@ -87,6 +97,8 @@ static inline int64_t random_in(int64_t min, int64_t max) {
                                  : (int64_t)((uint64_t)min + seeded_below(range + 1));
 }
 
+/* Returns a value of type `t` with n random bytes, allocated in the arena. In a quarter of the values, all bytes are
+ * 0xff. */
 static inline struct kl_val random_bytes(struct kl_type t, size_t n, struct kl_arena *a) {
     char *p = kl_arena_alloc(a, n + 1);
     bool high = seeded_below(4) == 0;
@@ -96,6 +108,7 @@ static inline struct kl_val random_bytes(struct kl_type t, size_t n, struct kl_a
     return kl_val_str(t.id, kl_slice(p, n));
 }
 
+/* Returns a random decimal of type `t`, with a bias toward its largest and smallest values. */
 static inline struct kl_val random_decimal(struct kl_type t) {
     __int128 max = 1;
     for (int i = 0; i < t.precision; i++) {
@@ -106,6 +119,7 @@ static inline struct kl_val random_decimal(struct kl_type t) {
     return kl_val_decimal(pick == 0 ? max - 1 : pick == 1 ? 1 - max : v, t.scale);
 }
 
+/* Returns a random non-NULL value of type `t`. Its bytes, if any, are static or allocated in the arena. */
 static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a) {
     const int64_t day_us = INT64_C(86400000000), first = -719162, last = 2932896;
     switch (t.id) {
@@ -149,7 +163,8 @@ static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a) {
     }
 }
 
-/* A tenth are tombstones, a quarter has a history. */
+/* Generates n random rows for table `t`. A quarter of them replace an earlier version, and half of those are
+ * tombstones. */
 static inline void rows_init(struct rows *r, const struct kl_table *t, size_t n) {
     *r = (struct rows){.base = {.next = rows_next, .close = rows_close}, .table = t, .n = n};
     kl_arena_init(&r->arena, (size_t)1 << 30);
@@ -162,7 +177,8 @@ static inline void rows_init(struct rows *r, const struct kl_table *t, size_t n)
         if (seeded_below(4) == 0) {
             row->head.tombstone = seeded_below(2);
             row->head.prev_seq = 1 + (int64_t)seeded_below((uint64_t)seq - 1);
-            bool unseen = row->head.tombstone && seeded_below(2); /* origin 0: store.h */
+            /* a tombstone written without reading the deleted row has origin_seq 0; see store.h */
+            bool unseen = row->head.tombstone && seeded_below(2);
             row->head.origin_seq = unseen ? 0 : 1 + (int64_t)seeded_below((uint64_t)row->head.prev_seq);
         }
         row->vals = KL_ARENA_ARRAY(&r->arena, struct kl_val, t->n_cols);
@@ -172,9 +188,11 @@ static inline void rows_init(struct rows *r, const struct kl_table *t, size_t n)
         }
     }
 }
+
+/* Frees the generated rows, and any segment descriptions that write_rows returned for them. */
 static inline void rows_deinit(struct rows *r) { kl_arena_deinit(&r->arena); }
 
-/* As the hot store has it. */
+/* Replaces the contents of `out` with row i in the format of the hot store. */
 static inline void encode(const struct rows *r, size_t i, struct kl_buf *out) {
     kl_buf_clear(out);
     OK(kl_row_encode(r->table->layout, &r->rows[i].head, r->rows[i].vals, out, &world.err));
@@ -182,6 +200,8 @@ static inline void encode(const struct rows *r, size_t i, struct kl_buf *out) {
 
 /* ---- a table with every type ---- */
 
+/* Creates a USER table with a column of every type in the default namespace. Returns the table, which the caller must
+ * unref. */
 static inline struct kl_table *every_type(const char *name) {
     const struct kl_column_def cols[] = {
         col("id", KL_TYPE(BIGINT), 1),
@@ -212,6 +232,8 @@ static inline struct kl_table *every_type(const char *name) {
 
 /* ---- segments ---- */
 
+/* Writes all rows to the segment file `file`, and stores the segment's description in `ret`. Returns the result of the
+ * write. */
 static inline enum kl_rc write_rows(
     struct kl_cold *c, struct rows *r, const char *file, struct kl_segment *ret, struct kl_err *err) {
     r->at = 0;
@@ -226,7 +248,7 @@ static inline enum kl_rc write_rows(
     return rc;
 }
 
-/* Reads every block of a segment and compares it with what was written. */
+/* Reads every block of a segment, and asserts that its rows equal those that were written. */
 static inline void check_rows(
     struct kl_cold *c, const struct rows *r, const struct kl_table *t, const struct kl_segment *s, const char *file) {
     struct kl_buf want = {0};

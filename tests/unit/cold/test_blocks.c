@@ -1,8 +1,9 @@
-/* Blocks: finding a row, what the cache keeps and lets go, many readers at once. */
+/* Tests the decoded blocks of a segment: row lookup, the block cache and its eviction, and concurrent readers. */
 #include "helper.h"
 
 #include <pthread.h>
 
+/* Checks that kl_block_find returns the position of the first row whose _seq is at least the given one. */
 static void rows_are_found_by_seq(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -40,6 +41,8 @@ static size_t n_cached(struct kl_cold *c, const struct kl_segment *s) {
     return n;
 }
 
+/* Checks that the cache evicts the least recently used block, and that an evicted block stays valid while it is
+ * referenced. */
 static void the_cache_keeps_what_was_used_last(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -51,7 +54,7 @@ static void the_cache_keeps_what_was_used_last(void **state) {
     rows_init(&r, t, 8 * 2048);
     OK(write_rows(c, &r, file, &s, &world.err));
     OK(kl_cold_block(c, t, &s, file, 0, &b, &world.err));
-    assert_null(kl_cold_cached(c, &s, 0)); /* without a budget nothing stays */
+    assert_null(kl_cold_cached(c, &s, 0)); /* with a cache size of 0, nothing is cached */
     size_t room = kl_block_bytes(b) * 7 / 2;
     kl_block_release(b);
     kl_cold_free(c);
@@ -69,18 +72,18 @@ static void the_cache_keeps_what_was_used_last(void **state) {
     assert_in_range(stats.cache_bytes, 1, room);
     assert_int_equal(stats.cache_misses, 4);
     assert_int_equal(stats.cache_hits, 4);
-    assert_null(kl_cold_cached(c, &s, 1)); /* the one not used for longest */
+    assert_null(kl_cold_cached(c, &s, 1)); /* the least recently used block was evicted */
     b = kl_cold_cached(c, &s, 0);
     assert_ptr_equal(b, held);
     kl_block_release(b);
-    /* another file under the same path is another block */
+    /* A file with the same path but another checksum or storage does not match the cached block. */
     struct kl_segment other = s;
     other.checksum++;
     assert_null(kl_cold_cached(c, &other, 0));
     other = s;
     other.storage_id = "s3";
     assert_null(kl_cold_cached(c, &other, 0));
-    /* a held one outlives its place in the cache */
+    /* A block that is still referenced remains valid after its eviction. */
     for (size_t g = 1; g < s.n_groups; g++) {
         OK(kl_cold_block(c, t, &s, file, g, &b, &world.err));
         kl_block_release(b);
@@ -135,7 +138,8 @@ static void *read_many(void *p) {
     return NULL;
 }
 
-/* More readers than instances, less room than blocks, and somebody who writes meanwhile. */
+/* Checks eight concurrent readers with a cache that is too small for all blocks, while another segment is being
+ * written. */
 static void many_readers(void **state) {
     enum { READERS = 8 };
     struct kl_cold *c = cold_new(0);

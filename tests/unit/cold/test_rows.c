@@ -1,10 +1,11 @@
-/* Rows through files and back: every type, every later version of the table, histories, and what
- * happens when something breaks on the way. */
+/* Tests writing rows to segment files and reading them back: every type, later schema versions, row lineage, and
+ * failures while writing or reading. */
 #include "cold/internal.h"
 #include "helper.h"
 
 #include <fcntl.h>
 
+/* Checks that random rows of every type round-trip, and that the segment's description is correct. */
 static void every_value_survives(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -30,7 +31,7 @@ static void every_value_survives(void **state) {
     kl_cold_free(c);
 }
 
-/* Few distinct values: what a dictionary would take for equal must stay apart. */
+/* Checks that 0.0 and -0.0 stay distinct in columns with few values, where dictionary encoding could merge them. */
 static void both_zeros_survive(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -52,6 +53,7 @@ static void both_zeros_survive(void **state) {
     kl_cold_free(c);
 }
 
+/* Checks a segment with a single row, and one with strings of 1 MiB. */
 static void one_row_and_long_texts(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -62,7 +64,7 @@ static void one_row_and_long_texts(void **state) {
     assert_int_equal(s.n_groups, 1);
     check_rows(c, &r, t, &s, file_in_world("one.parquet"));
     rows_deinit(&r);
-    /* a row group is bounded in bytes too */
+    /* The size of a row group is limited in bytes as well as in rows. */
     enum { LONG = 1 << 20 };
     char *text = kl_xmalloc(LONG);
     memset(text, 'x', LONG);
@@ -79,7 +81,8 @@ static void one_row_and_long_texts(void **state) {
     kl_cold_free(c);
 }
 
-/* As many columns as a table can have, and embeddings that fill a row group before its rows do. */
+/* Checks a table with 1000 columns, and embeddings so large that a row group reaches its byte limit before its row
+ * limit. */
 static void wide_tables(void **state) {
     enum { COLS = 1000 };
     struct kl_cold *c = cold_new(0);
@@ -128,7 +131,7 @@ static void odd_file_names(void **state) {
     kl_cold_free(c);
 }
 
-/* ---- later versions of the table ---- */
+/* ---- later schema versions ---- */
 
 static void get(const struct kl_table *t, struct kl_slice row, int64_t seq, const char *name, struct kl_arena *arena,
     struct kl_val *ret) {
@@ -139,6 +142,7 @@ static void get(const struct kl_table *t, struct kl_slice row, int64_t seq, cons
     OK(kl_table_get(t, &v, (unsigned)i, arena, ret));
 }
 
+/* Checks that a segment is read correctly after columns are renamed, dropped, added and changed in type. */
 static void later_versions_read_it(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -153,7 +157,7 @@ static void later_versions_read_it(void **state) {
     struct kl_alter changes[] = {
         alter_rename("t", "body"),
         alter_drop("i4"),
-        alter_add("t", KL_TYPE(TEXT)), /* the old name, another column */
+        alter_add("t", KL_TYPE(TEXT)), /* reusing the old name creates a different column */
         {.op = KL_ALTER_TYPE, .column = KL_S("i2"), .type = KL_TYPE(TEXT)},
     };
     changes[2].missing = kl_val_text(KL_S("none"));
@@ -185,7 +189,7 @@ static void later_versions_read_it(void **state) {
     kl_cold_free(c);
 }
 
-/* ---- what goes wrong while writing ---- */
+/* ---- write failures ---- */
 
 static void expect_no_file(struct kl_cold *c, struct rows *r, const char *file, enum kl_rc want) {
     struct kl_segment s;
@@ -197,6 +201,7 @@ static void expect_no_file(struct kl_cold *c, struct rows *r, const char *file, 
     assert_false(kl_path_exists(file));
 }
 
+/* Checks that no file remains after a source error, cancellation, invalid rows, a forbidden path or an I/O error. */
 static void failures_leave_no_file(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -210,7 +215,7 @@ static void failures_leave_no_file(void **state) {
     r.fail_at = 0;
     r.cancel_at = 3000;
     expect_no_file(c, &r, file, KL_E_CANCELLED);
-    r.cancel_at = 5000 - 1; /* all rows are in; what follows notices */
+    r.cancel_at = 5000 - 1; /* cancel at the last row, so that a later phase of the write must detect it */
     expect_no_file(c, &r, file, KL_E_CANCELLED);
     r.cancel_at = 0;
     size_t n = r.n;
@@ -241,7 +246,7 @@ static void failures_leave_no_file(void **state) {
     kl_cold_free(c);
 }
 
-/* ---- what goes wrong while reading ---- */
+/* ---- read failures ---- */
 
 static void expect_error(struct kl_cold *c, const struct kl_table *t, const struct kl_segment *s, const char *file,
     size_t group, enum kl_rc want) {
@@ -264,7 +269,8 @@ static void flip(const char *file, uint64_t at, char bits) {
     close(fd);
 }
 
-/* Which row group has this byte; n_groups: none is read with its help. */
+/* Returns the row group whose data or footer entry contains the byte at offset `at`, or n_groups if no row group
+ * depends on that byte. */
 static size_t group_of(const struct kl_segment *s, uint64_t at) {
     const struct kl_segment_part *ends = &s->parts[s->n_groups];
     uint64_t end = 4;
@@ -274,7 +280,7 @@ static size_t group_of(const struct kl_segment *s, uint64_t at) {
         }
         end += s->parts[i].bytes;
     }
-    end += ends->bytes + 1; /* the footer's head, and the number of entries */
+    end += ends->bytes + 1; /* skip the start of the footer and the byte with the number of entries */
     for (size_t i = 0; i < s->n_groups; i++) {
         if (at >= end && at < end + s->parts[i].footer_bytes) {
             return i;
@@ -285,6 +291,7 @@ static size_t group_of(const struct kl_segment *s, uint64_t at) {
     return s->n_groups;
 }
 
+/* Checks that a corrupt byte fails only the row group that depends on it, and always fails verification of the file. */
 static void damage_is_noticed_where_it_matters(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -295,7 +302,7 @@ static void damage_is_noticed_where_it_matters(void **state) {
     OK(write_rows(c, &r, file, &s, &world.err));
     for (unsigned i = 0; i < 100; i++) {
         uint64_t at = i < 20 ? i / 2 * (s.bytes - 1) / 9 : seeded_below(s.bytes);
-        at = i % 2 ? s.bytes - 1 - seeded_below(10000) : at; /* in the footer or so */
+        at = i % 2 ? s.bytes - 1 - seeded_below(10000) : at; /* half of the time, pick a byte in or near the footer */
         size_t damaged = group_of(&s, at);
         char bits = (char)(1 + seeded_below(255));
         flip(file, at, bits);
@@ -324,7 +331,8 @@ static void damage_is_noticed_where_it_matters(void **state) {
     kl_cold_free(c);
 }
 
-/* A segment that says another version than its file has. */
+/* Checks that a segment is reported as corrupt if its recorded schema version does not match the columns in its
+ * file. */
 static void columns_of_another_version(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -350,7 +358,8 @@ static void columns_of_another_version(void **state) {
     kl_cold_free(c);
 }
 
-/* Files of earlier versions have as many levels for an embedding that is NULL as for any other. */
+/* Checks reading a page of an older file, in which a NULL embedding has as many Parquet levels as any other
+ * embedding. */
 static void embeddings_of_older_files(void **state) {
     static const unsigned char page[] = {0x15, 0x00, 0x15, 0x84, 0x02, 0x15, 0x5a, 0x2c, 0x15, 0x18, 0x15, 0x12, 0x15,
         0x06, 0x15, 0x06, 0x00, 0x00, 0x28, 0xb5, 0x2f, 0xfd, 0x20, 0x82, 0x25, 0x01, 0x00, 0xc0, 0x21, 0x00, 0x00,

@@ -1,10 +1,11 @@
-/* The record of a segment and the manifest. */
+/* Tests the stored record of a segment, and the JSON manifest. */
 #include "helper.h"
 
 static const struct kl_segment_part parts[] = {
     {1000, 20, 0x1111111111111111}, {70000, 30, 2}, {1, 3000000, UINT64_MAX}, {300, 0, 4}};
 static const int64_t ends[] = {100, 101, 5000};
 
+/* Returns a sample segment, whose statistics for columns of many types are stored in `cols`. */
 static struct kl_segment example(struct kl_segment_col *cols) {
     static char uuid[16] = {1, 2, 3};
     size_t n = 0;
@@ -48,6 +49,7 @@ static void assert_same_value(const struct kl_val *a, const struct kl_val *b) {
     assert_true(kl_val_same(a, b));
 }
 
+/* Checks that all fields of a segment survive encoding and decoding. */
 static void records_come_back(void **state) {
     struct kl_segment_col cols[16];
     struct kl_segment s = example(cols), back;
@@ -81,6 +83,8 @@ static void records_come_back(void **state) {
     kl_arena_deinit(&arena);
 }
 
+/* Checks that truncated, overlong or inconsistent records are rejected, and that random corruption is handled
+ * safely. */
 static void damaged_records_are_refused(void **state) {
     struct kl_segment_col cols[16];
     struct kl_segment s = example(cols), back;
@@ -88,7 +92,7 @@ static void damaged_records_are_refused(void **state) {
     struct kl_buf record = {0}, again = {0};
     kl_segment_encode(&s, &record);
     for (size_t n = 0; n < record.len; n++) {
-        char *copy = kl_xmalloc(n + 1); /* of its own, so that a sanitizer sees a byte too far */
+        char *copy = kl_xmalloc(n + 1); /* a separate allocation, so that a sanitizer detects reads past the end */
         memcpy(copy, record.data, n);
         assert_int_equal(kl_segment_decode(kl_slice(copy, n), 6000, &arena, &back), KL_E_CORRUPT);
         free(copy);
@@ -98,7 +102,7 @@ static void damaged_records_are_refused(void **state) {
     record.len--;
     assert_int_equal(kl_segment_decode(kl_buf_view(&record), 5899, &arena, &back), KL_E_CORRUPT);
     assert_int_equal(kl_segment_decode(kl_buf_view(&record), -1, &arena, &back), KL_E_CORRUPT);
-    /* any other damage is refused, or gives something that can be written again */
+    /* After any other corruption, the record is either rejected or decodes to a segment that can be encoded again. */
     for (int i = 0; i < 20000; i++) {
         size_t at = seeded_below(record.len);
         char was = record.data[at];
@@ -116,7 +120,7 @@ static void damaged_records_are_refused(void **state) {
     kl_arena_deinit(&arena);
 }
 
-/* What kl_cold_write gives is fit for a record. */
+/* Checks that the segment description from kl_cold_write can be encoded, decoded and then used to read the file. */
 static void a_written_segment_has_a_record(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -144,6 +148,7 @@ static void expect_manifest(const struct kl_manifest *m, const char *want) {
     kl_buf_deinit(&out);
 }
 
+/* Checks the exact JSON of a manifest without segments, and of one with two segments. */
 static void manifest(void **state) {
     struct kl_table *t = every_type("t");
     struct kl_segment_col cols[16];

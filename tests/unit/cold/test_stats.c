@@ -1,10 +1,11 @@
-/* Bounds and counts of columns: against every value, against what DuckDB finds in the file, and
- * with texts that are cut. */
+/* Tests the column statistics of a segment (bounds and NULL counts) against the written values and against DuckDB's
+ * view of the file, including bounds of truncated strings. */
 #include "helper.h"
 
-/* A column without an order has no bounds, whatever its values. */
+/* Returns true if the type has an ordering. Columns of the other types never have bounds. */
 static bool ordered(uint8_t type) { return type != KL_T_JSON && type != KL_T_FILE && type != KL_T_EMBEDDING; }
 
+/* Checks with random rows that every value is within its column's bounds, and that the NULL counts are exact. */
 static void bounds_hold_every_value(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -36,7 +37,7 @@ static void bounds_hold_every_value(void **state) {
     kl_cold_free(c);
 }
 
-/* ---- against DuckDB ---- */
+/* ---- comparison with DuckDB ---- */
 
 struct answer {
     struct kl_sink base;
@@ -73,7 +74,8 @@ static void put_bound(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
-/* Of the columns whose text form and order are the same there. */
+/* Checks that DuckDB finds the same statistics, row groups and logical types in the file. Bounds are compared only for
+ * types that DuckDB prints and orders in the same way. */
 static void duckdb_finds_the_same(void **state) {
     static const char *const names[] = {"id", "i2", "i4", "ts", "d", "tm", "d4", "d9", "d18", "d38", "b"};
     struct kl_cold *c = cold_new(0);
@@ -124,7 +126,7 @@ static void duckdb_finds_the_same(void **state) {
     kl_cold_free(c);
 }
 
-/* ---- cut texts ---- */
+/* ---- truncated strings ---- */
 
 static struct kl_segment bounds_of(
     struct kl_cold *c, const struct kl_table *t, struct rows *r, const struct kl_val *vals, size_t n, int col) {
@@ -154,6 +156,7 @@ static void expect_bounds(struct kl_cold *c, const struct kl_table *t, const str
 #define TOP "\xf4\x8f\xbf\xbf"
 #define TOP4 TOP TOP TOP TOP
 
+/* Checks that bounds are truncated to 64 bytes, and that a truncated upper bound is rounded up or omitted. */
 static void long_values_are_cut(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
@@ -161,11 +164,12 @@ static void long_values_are_cut(void **state) {
 #define TEXTS(...) (struct kl_val[]){__VA_ARGS__}, KL_LEN(((struct kl_val[]){__VA_ARGS__})), text
 #define T(s) kl_val_text(KL_S(s))
     expect_bounds(c, t, TEXTS(T("b"), T(""), T("ab")), KL_S(""), KL_S("b"));
-    /* 64 bytes stay as they are, one more raises the last that is kept */
+    /* A value of 64 bytes is kept exactly. With one more byte, the last character of the upper bound is incremented. */
     expect_bounds(c, t, TEXTS(T(A32 A32)), KL_S(A32 A32), KL_S(A32 A32));
     expect_bounds(c, t, TEXTS(T(A32 A32 "x")), KL_S(A32 A32), KL_S(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaab"));
     expect_bounds(c, t, TEXTS(T(A32 A32), T(A32 A32 "x")), KL_S(A32 A32), KL_S(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaab"));
-    /* through a character of two bytes, at the last before surrogates, at the very top */
+    /* Edge cases: truncation inside a two-byte character, the last code point before the surrogates, and the highest
+     * code point. */
     expect_bounds(c, t, TEXTS(T(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\xc3\xb6")),
         KL_S(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"), KL_S(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaab"));
     expect_bounds(c, t, TEXTS(T(A32 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaa\xed\x9f\xbfx")),
@@ -182,6 +186,7 @@ static void long_values_are_cut(void **state) {
     kl_cold_free(c);
 }
 
+/* Checks that NaN is ordered above all other doubles in the bounds. */
 static void nan_is_above_all(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");

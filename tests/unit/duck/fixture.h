@@ -1,5 +1,5 @@
-/* Tables in memory and a sink that writes down what it gets: for tests of queries. Rows of a result
- * are text, columns separated by '|', rows by '\n', NULL as "NULL". */
+/* Fixture for query tests: in-memory tables, and a sink that records a result as text. Columns are separated by '|',
+ * rows end in '\n', and NULL is written as "NULL". */
 #ifndef TESTS_DUCK_FIXTURE_H
 #define TESTS_DUCK_FIXTURE_H
 
@@ -9,12 +9,13 @@
 struct mem_table {
     const struct kl_sink_col *cols;
     size_t n_cols;
-    const struct kl_val *vals; /* n_rows * n_cols */
+    const struct kl_val *vals; /* n_rows * n_cols values, row by row */
     size_t n_rows;
-    /* what the test sees */
+    /* Counters for assertions: scans opened, scans still open, and the number of columns that the last scan
+     * requested. */
     unsigned opens, live;
     unsigned last_needed;
-    size_t fail_at; /* row at which next fails; 0: never */
+    size_t fail_at; /* 1-based number of the row at which the scan fails, or 0 to never fail */
 };
 struct mem_source {
     struct kl_source base;
@@ -22,6 +23,8 @@ struct mem_source {
     size_t at, n_needed;
     unsigned needed[];
 };
+/* Produces the requested columns of the next row. Returns KL_E_END after the last row, or KL_E_IO at the row
+ * fail_at. */
 static inline enum kl_rc mem_next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct mem_source *s = (struct mem_source *)base;
     if (s->at == s->table->n_rows) {
@@ -36,11 +39,15 @@ static inline enum kl_rc mem_next(struct kl_source *base, struct kl_val *row, st
     s->at++;
     return KL_OK;
 }
+
+/* Closes and frees a scan. */
 static inline void mem_close(struct kl_source *base) {
     struct mem_source *s = (struct mem_source *)base;
     s->table->live--;
     free(s);
 }
+
+/* Opens a scan of the columns listed in `needed`. Returns the source, which is freed by its close callback. */
 static inline struct kl_source *mem_open(struct mem_table *t, const unsigned *needed, size_t n) {
     struct mem_source *s = kl_xcalloc(1, sizeof(*s) + n * sizeof(unsigned));
     s->base.next = mem_next;
@@ -53,7 +60,7 @@ static inline struct kl_source *mem_open(struct mem_table *t, const unsigned *ne
     t->last_needed = (unsigned)n;
     return &s->base;
 }
-/* ctx of a query: an array of mem_table pointers, one a scan */
+/* Opens scan number `scan` of a query. `ctx` is an array with one mem_table pointer per scan. */
 static inline enum kl_rc mem_open_scan(
     void *ctx, size_t scan, const unsigned *needed, size_t n, struct kl_source **ret, struct kl_err *err) {
     *ret = mem_open(((struct mem_table **)ctx)[scan], needed, n);
@@ -64,10 +71,12 @@ struct text_sink {
     struct kl_sink base;
     struct kl_buf names, types, rows;
     size_t n_cols;
-    uint64_t n_rows, stop_at; /* stop_at: fails with TOO_LARGE after so many rows; 0: never */
+    /* rows received, and the row count above which the sink fails with KL_E_TOO_LARGE (0 for no limit) */
+    uint64_t n_rows, stop_at;
     bool ended;
-    bool quiet; /* only counts */
+    bool quiet; /* count the rows without recording them */
 };
+/* Records the names and types of the result's columns as comma-separated lists. */
 static inline enum kl_rc text_begin(
     struct kl_sink *base, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct text_sink *s = (struct text_sink *)base;
@@ -80,6 +89,8 @@ static inline enum kl_rc text_begin(
     }
     return KL_OK;
 }
+
+/* Records a row as text. Returns KL_E_TOO_LARGE if the number of rows exceeds stop_at. */
 static inline enum kl_rc text_row(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {
     struct text_sink *s = (struct text_sink *)base;
     s->n_rows++;
@@ -99,23 +110,32 @@ static inline enum kl_rc text_row(struct kl_sink *base, const struct kl_val *val
     }
     return KL_OK;
 }
+
+/* Marks the result as complete, and asserts that the reported row count is correct. */
 static inline void text_end(struct kl_sink *base, uint64_t n) {
     struct text_sink *s = (struct text_sink *)base;
     s->ended = true;
     KL_ASSERT(n == s->n_rows);
 }
+
+/* Ignores a status message. */
 static inline void text_message(struct kl_sink *base, uint64_t n, struct kl_slice m) {}
+/* Initializes an empty sink. */
 static inline void text_sink_init(struct text_sink *s) {
     *s = (struct text_sink){.base = {text_begin, text_row, text_end, text_message}};
     kl_buf_init(&s->names, 0);
     kl_buf_init(&s->types, 0);
     kl_buf_init(&s->rows, 0);
 }
+
+/* Frees the sink's buffers. */
 static inline void text_sink_deinit(struct text_sink *s) {
     kl_buf_deinit(&s->names);
     kl_buf_deinit(&s->types);
     kl_buf_deinit(&s->rows);
 }
+
+/* Returns the buffer's contents as a NUL-terminated string, which is valid until the buffer changes. */
 static inline const char *text_of(struct kl_buf *b) {
     kl_buf_putc(b, 0);
     b->len--;

@@ -1,5 +1,5 @@
-/* Queries through kl_duck_run: values there and back, prepared plans used by several callers,
- * limits, errors. */
+/* Tests running queries with kl_duck_run: value round trips, prepared plans shared by several callers, limits and
+ * errors. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -147,7 +147,8 @@ static const struct kl_sink_col every_type[N_TYPES] = {
     {KL_S("e"), {.id = KL_T_EMBEDDING, .dim = 3}, 0},
 };
 
-/* Row kinds: 0 lowest, 1 highest, 2 NULLs, 3 empty or zero, else a mixture. */
+/* Fills a row with one value of every type. `kind` selects the values: 0 for the lowest, 1 for the highest, 2 for
+ * NULLs, 3 for empty or zero values, and anything else for a mixture based on `seed`. */
 static void fill_row(struct kl_val *v, int kind, uint64_t seed) {
     static const float vec[3] = {-1.5f, 0.0f, 3.4e38f};
     static const char long_text[] = "a text that is longer than twelve bytes, with ö, 日本語 and '\"\\";
@@ -187,6 +188,7 @@ static void fill_row(struct kl_val *v, int kind, uint64_t seed) {
     v[19] = kl_val_str(KL_T_EMBEDDING, kl_slice(vec, sizeof(vec)));
 }
 
+/* Checks that values of every type pass unchanged from a scan through DuckDB to the sink. */
 static void test_every_value_survives(void **state) {
     enum { ROWS = 5000 };
     struct kl_val *vals = kl_xcalloc((size_t)ROWS * N_TYPES, sizeof(*vals));
@@ -209,7 +211,7 @@ static void test_every_value_survives(void **state) {
     free(vals);
 }
 
-/* Each value as a parameter comes back as it was, with the type that the text declares. */
+/* Checks that a parameter of every type is returned unchanged, with the type that the SQL casts it to. */
 static void test_every_parameter_survives(void **state) {
     for (int kind = 0; kind < 4; kind++) {
         struct kl_val row[N_TYPES];
@@ -234,6 +236,7 @@ static void test_every_parameter_survives(void **state) {
     }
 }
 
+/* Checks how DuckDB's result types map to KalamDB types, and that values without a representation are errors. */
 static void test_result_types(void **state) {
     struct kl_duck_query q = {0};
     expect(q, "SELECT sum(x), count(*), sum(x::DECIMAL(10,2)) FROM (VALUES (1),(2)) v(x)",
@@ -259,6 +262,7 @@ static void test_result_types(void **state) {
 /* ---- plans ---- */
 static const struct kl_sink_col ab[] = {{KL_S("a"), KL_TYPE(BIGINT), 0}, {KL_S("b"), KL_TYPE(TEXT), 0}};
 
+/* Checks that a prepared plan reads the tables of its current caller, and opens each scan only once per run. */
 static void test_a_plan_serves_many_callers(void **state) {
     struct kl_val one[] = {kl_val_i64(1), kl_val_text(KL_S("x")), kl_val_i64(2), kl_val_text(KL_S("y"))};
     struct kl_val two[] = {kl_val_i64(10), kl_val_text(KL_S("p"))};
@@ -281,7 +285,7 @@ static void test_a_plan_serves_many_callers(void **state) {
     assert_int_equal(t1.live + t2.live, 0);
 }
 
-/* Runs a query, and stops its planner at the n-th allocation. Returns whether the query succeeded nevertheless. */
+/* Runs a query with a failure injected at the planner's n-th allocation. Returns true if the query succeeded anyway. */
 static bool survives_allocation(const char *sql, unsigned n) {
     struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x"))}, param = kl_val_i64(1);
     struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 1};
@@ -302,14 +306,15 @@ static bool survives_allocation(const char *sql, unsigned n) {
     return rc == KL_OK;
 }
 
-/* DuckDB binds both queries again when they start, because the type of $1 is unknown. */
+/* Checks that an allocation failure anywhere in planning ends the query cleanly. DuckDB binds both queries again when
+ * they start, because the type of $1 is unknown. */
 static void test_planner_stops_safely(void **state) {
     const char *small = "SELECT $1, count(*) FROM kl_scan_0() GROUP BY b ORDER BY 2";
     const char *large =
         "WITH c AS MATERIALIZED (SELECT * FROM kl_scan_0()) SELECT $1, rank() OVER (ORDER BY x.a), "
         "(SELECT max(a) FROM c WHERE a > x.a), regexp_matches(x.b, 'a+(b|c)'), date_trunc('day', now()) "
         "FROM c x LEFT JOIN c y ON x.a = y.a WHERE y.b LIKE 'x%' ORDER BY 2 LIMIT 3";
-    /* The search ends at the last allocation that can fail, where DuckDB is closest to running its first task. */
+    /* The binary search finds the last allocation that can fail, where DuckDB is closest to running its first task. */
     unsigned failed = 0, succeeded = 1 << 12, n_stopped = 0;
     assert_true(survives_allocation(small, succeeded));
     while (succeeded - failed > 1) {
@@ -345,6 +350,7 @@ static void test_recursive_query_reads_the_table_again(void **state) {
     assert_int_equal(t.live, 0);
 }
 
+/* Checks that results stay correct when more plans are used than the cache of prepared plans can hold. */
 static void test_cache_forgets_the_oldest(void **state) {
     struct kl_duck *small;
     struct kl_err err = {0};
@@ -383,6 +389,7 @@ static void test_a_plan_takes_no_more_with_each_run(void **state) {
     assert_true(mallinfo2().uordblks < after_some + (1 << 20));
 }
 
+/* Checks that an untyped string parameter takes its type from the context, and that a missing parameter is an error. */
 static void test_open_text_takes_the_type_it_meets(void **state) {
     struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x")), kl_val_i64(2), kl_val_text(KL_S("2"))};
     struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 2};
@@ -404,6 +411,8 @@ static void test_open_text_takes_the_type_it_meets(void **state) {
     expect_error(q, "SELECT CAST($1 AS BIGINT), CAST($2 AS BIGINT)", KL_E_INVALID_PARAMETER);
 }
 
+/* Checks that the functions for the user, role, time and ids use the values of the current run, not those of the cached
+ * plan. */
 static void test_session_functions(void **state) {
     struct kl_snowflake ids;
     kl_snowflake_init(&ids, 1);
@@ -462,6 +471,7 @@ static enum kl_rc endless_open(
     return KL_OK;
 }
 
+/* Checks that a deadline or cancellation stops endless queries and closes their scans. */
 static void test_deadline_and_cancel(void **state) {
     struct kl_duck_scan scan = {ab, 1};
     struct kl_duck_query q = {.scans = &scan, .n_scans = 1, .open = endless_open};
@@ -486,7 +496,7 @@ static void test_deadline_and_cancel(void **state) {
 }
 
 static void *cancel_soon(void *p) {
-    usleep(50000); /* mostly the query runs by then; cancelled before that, it ends in the same way */
+    usleep(50000); /* the query is usually running by then; an earlier cancellation gives the same result */
     atomic_store((_Atomic bool *)p, true);
     return NULL;
 }
@@ -500,6 +510,7 @@ static void test_cancel_from_another_thread(void **state) {
     pthread_join(thread, NULL);
 }
 
+/* Checks that an error from the sink ends an endless scan, and is returned unchanged. */
 static void test_sink_stops_the_scan(void **state) {
     struct kl_duck_scan scan = {ab, 1};
     struct kl_duck_query q = {.plan_id = next_plan++,
@@ -525,7 +536,7 @@ static void test_source_errors_arrive_whole(void **state) {
     assert_string_equal(err.msg, "the disk went away");
     assert_int_equal(t.live, 0);
     t.fail_at = 0;
-    vals[3] = kl_val_i64(7); /* not a TEXT */
+    vals[3] = kl_val_i64(7); /* a value of the wrong type for a TEXT column */
     expect_error(SCAN1(t, scan), "SELECT b FROM kl_scan_0()", KL_E_CORRUPT);
     vals[3] = kl_val_text(KL_S("\xff\xfe"));
     expect_error(SCAN1(t, scan), "SELECT b FROM kl_scan_0()", KL_E_CORRUPT);
@@ -533,6 +544,7 @@ static void test_source_errors_arrive_whole(void **state) {
     expect(SCAN1(t, scan), "SELECT b FROM kl_scan_0()", NULL, "x\nok\n");
 }
 
+/* Checks the codes and messages of DuckDB's errors, and that queries cannot access files, extensions or settings. */
 static void test_error_texts(void **state) {
     struct kl_duck_query q = {0};
     static const struct {
@@ -568,6 +580,7 @@ static void test_error_texts(void **state) {
     expect_error(q, "SELECT 1", KL_E_UNSUPPORTED);
 }
 
+/* Checks that a query that exceeds the memory limit fails, and that the instance stays usable. */
 static void test_memory_limit(void **state) {
     struct kl_duck *small;
     struct kl_err err = {0};
@@ -588,6 +601,8 @@ static void test_memory_limit(void **state) {
 
 /* ---- files ---- */
 
+/* Runs `format` without a cached plan, replacing each '@' with the SQL-escaped `file`. Initializes `sink`, and returns
+ * the result code. */
 static enum kl_rc run_one_off(
     struct kl_duck *d, struct text_sink *sink, const char *format, const char *file, struct kl_err *err) {
     struct kl_buf sql = {0};
@@ -617,7 +632,8 @@ static void expect_file(struct kl_duck *d, const char *format, const char *file,
     text_sink_deinit(&sink);
 }
 
-/* Names that mean something to whoever parses them, and a folder within another. */
+/* Checks that only files under the allowed directories are accessible, including nested directories and names with
+ * special characters. */
 static void test_files_below_the_folders_only(void **state) {
     char root[400], odd[450], inner[500], file[600];
     snprintf(root, sizeof(root), "%s/duck-%d", KL_TEST_TMP, (int)getpid());

@@ -1,4 +1,5 @@
-/* A real engine over a store in a temporary folder, one loop on a thread, and requests that wait for their answer. */
+/* Test harness: a real engine on a store in a temporary directory, one event loop on its own thread, and a blocking way
+ * to run SQL requests. */
 #ifndef KL_TEST_ENGINE_HARNESS_H
 #define KL_TEST_ENGINE_HARNESS_H
 
@@ -11,7 +12,8 @@
 
 struct harness {
     char dir[256];
-    char storage_dir[300], temp_dir[300]; /* of archived rows; empty: there are none */
+    /* directories for archived rows and temporary files; if empty, the engine runs without them */
+    char storage_dir[300], temp_dir[300];
     struct kl_store *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
@@ -21,14 +23,14 @@ struct harness {
     struct kl_engine_loop *el;
     struct kl_engine_listener listener;
     unsigned writers;
-    size_t cache_bytes;    /* of cached rows and partitions, each; 0: none are kept */
-    bool follows;          /* another engine: kl_engine_follow */
-    size_t bulk_ops;       /* of the store */
-    const char *once_key;  /* of the requests that follow; NULL: none */
-    bool keep_transaction; /* the same: it may go on after them */
+    size_t cache_bytes;   /* size of both the row cache and the partition cache; 0 disables them */
+    bool follows;         /* run the engine as a follower that applies another engine's commits with kl_engine_follow */
+    size_t bulk_ops;      /* value of the store's bulk_ops option */
+    const char *once_key; /* idempotency key for subsequent requests, or NULL for none */
+    bool keep_transaction; /* whether subsequent requests may leave their transaction open */
 };
 
-/* Result of a request as text: cells joined by `|`, rows by newline, messages as they are. */
+/* The result of a request. In `text`, cells are separated by `|`, and each row or status message is one line. */
 struct answer {
     enum kl_rc rc;
     char err[512];
@@ -44,6 +46,7 @@ struct h_sink {
     size_t n_cols;
 };
 
+/* Sink callback: records the number of columns. */
 static enum kl_rc h_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct h_sink *h = KL_CONTAINER_OF(s, struct h_sink, sink);
     (void)cols;
@@ -52,6 +55,7 @@ static enum kl_rc h_begin(struct kl_sink *s, const struct kl_sink_col *cols, siz
     return KL_OK;
 }
 
+/* Sink callback: appends a row as a line of text. */
 static enum kl_rc h_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct h_sink *h = KL_CONTAINER_OF(s, struct h_sink, sink);
     (void)err;
@@ -67,11 +71,13 @@ static enum kl_rc h_row(struct kl_sink *s, const struct kl_val *vals, struct kl_
     return KL_OK;
 }
 
+/* Sink callback: ignores the end of a result. */
 static void h_end(struct kl_sink *s, uint64_t rows) {
     (void)s;
     (void)rows;
 }
 
+/* Sink callback: appends a status message as a line. */
 static void h_message(struct kl_sink *s, uint64_t rows, struct kl_slice message) {
     struct h_sink *h = KL_CONTAINER_OF(s, struct h_sink, sink);
     (void)rows;
@@ -90,6 +96,7 @@ struct h_request {
     bool done;
 };
 
+/* Wakes the thread that waits in h_exec. Called on the event loop when the request completes. */
 static void h_done(struct kl_exec *x) {
     struct h_request *r = x->ctx;
     pthread_mutex_lock(&r->lock);
@@ -98,19 +105,24 @@ static void h_done(struct kl_exec *x) {
     pthread_mutex_unlock(&r->lock);
 }
 
+/* Returns the output so far, which the engine stores as the response of an idempotent request. */
 static struct kl_slice h_answered(struct kl_exec *x) { return kl_buf_view(&((struct h_request *)x->ctx)->sink.out); }
 
+/* Replaces the output with the stored response of a repeated idempotent request. */
 static void h_answer(struct kl_exec *x, struct kl_slice answered) {
     struct kl_buf *out = &((struct h_request *)x->ctx)->sink.out;
     kl_buf_clear(out);
     kl_buf_slice(out, answered);
 }
 
+/* Submits the request to the engine. Runs on the event loop. */
 static void h_start(struct kl_task *t) {
     struct h_request *r = KL_CONTAINER_OF(t, struct h_request, task);
     kl_engine_exec(r->h->el, &r->exec);
 }
 
+/* Runs `sql` as the given user and role in the default namespace, blocks until it completes, and stores the result in
+ * `ret`. May be called from any thread except the event loop. */
 static inline void h_exec(struct harness *h, const char *user, enum kl_role role, const char *sql, struct answer *ret) {
     struct h_request r = {.h = h};
     kl_arena_init(&r.arena, 0);
@@ -151,6 +163,7 @@ static inline void h_exec(struct harness *h, const char *user, enum kl_role role
     pthread_cond_destroy(&r.cond);
 }
 
+/* Opens the store in h->dir, and starts the engine and the event loop. Returns the first error, if any. */
 static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
     struct kl_store_options so = {.path = h->dir, .bulk_ops = h->bulk_ops};
     struct kl_tokens_options to = {.access_hours = 1};
@@ -192,6 +205,7 @@ static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
     return kl_loop_start(h->loop);
 }
 
+/* Stops and frees the engine, the event loop and the store. The files stay on disk. */
 static inline void h_close(struct harness *h) {
     kl_engine_stop(h->engine);
     kl_loop_stop(h->loop);
@@ -204,6 +218,7 @@ static inline void h_close(struct harness *h) {
     kl_store_close(h->store);
 }
 
+/* Creates an empty temporary directory that is named after `name` and the process ID, and stores its path in h->dir. */
 static inline void h_make_dir(struct harness *h, const char *name) {
     struct kl_err err;
     snprintf(h->dir, sizeof(h->dir), "%s/%s-%d", KL_TEST_TMP, name, (int)getpid());

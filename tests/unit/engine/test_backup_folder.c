@@ -1,4 +1,5 @@
-/* Folders with backups: whole or none, damage is found, paths lead nowhere else. */
+/* Tests backup directories: a backup is either complete or absent, corruption is detected, and paths cannot reach
+ * forbidden locations. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -102,6 +103,7 @@ static void overwrite(const char *path, long at, const char *bytes) {
 
 /* ---- tests ---- */
 
+/* Checks that a backup's metadata and records can be read back, and that an existing backup is not overwritten. */
 static void round_trip(void **state) {
     struct kl_backup *b;
     int n;
@@ -126,6 +128,7 @@ static void round_trip(void **state) {
     FAILS(kl_backup_create(&rules, TARGET, &b, &err), KL_E_EXISTS, "is not empty");
 }
 
+/* Checks that modified, truncated and missing data files, and a modified manifest, are reported as corruption. */
 static void damage(void **state) {
     struct kl_backup *b;
     int n;
@@ -150,8 +153,8 @@ static void damage(void **state) {
     FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_CORRUPT, "backup.json is not as it was");
 }
 
-/* One that ends early leaves nothing, or what the next one clears. */
-/* Whoever may write there has put something else in a file's place, perhaps since it was verified. */
+/* Checks that a symbolic link or FIFO in place of a backup file is rejected, even if the file was replaced after
+ * verification. */
 static void no_plain_file(void **state) {
     struct kl_backup *b;
     int fd;
@@ -171,6 +174,7 @@ static void no_plain_file(void **state) {
     FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_IO, "read");
 }
 
+/* Checks that an unfinished backup leaves nothing behind, and that the next backup cleans up after a crashed one. */
 static void whole_or_none(void **state) {
     struct kl_backup *b, *second;
     OK(kl_backup_create(&rules, TARGET, &b, &err));
@@ -180,7 +184,7 @@ static void whole_or_none(void **state) {
     kl_backup_close(b);
     assert_int_equal(rmdir(TARGET), 0);
 
-    OK(kl_dir_make(TARGET "/data", 0700, &err)); /* as a crash leaves it */
+    OK(kl_dir_make(TARGET "/data", 0700, &err)); /* create the files that a crashed backup leaves behind */
     fclose(fopen(TARGET "/backup.json.partial", "w"));
     fclose(fopen(TARGET "/data/000001", "w"));
     fclose(fopen(TARGET "/data/000007", "w"));
@@ -190,6 +194,8 @@ static void whole_or_none(void **state) {
     assert_false(kl_path_exists(TARGET "/backup.json.partial"));
 }
 
+/* Checks the normalization of backup paths, and that invalid paths, forbidden directories and symbolic links are
+ * rejected. */
 static void paths(void **state) {
     char path[KL_BACKUP_PATH_MAX], way_too_long[2000];
     struct kl_backup *b;
@@ -220,7 +226,8 @@ static void paths(void **state) {
     FAILS(kl_backup_open(&rules, DIR_PATH, &b, &err), KL_E_NOT_FOUND, "There is no backup in");
 }
 
-/* A server that runs in /root/kalamdb can write backups there, but nowhere else in /root. */
+/* Checks that the base directory is allowed even inside a forbidden directory. For example, a server that runs in
+ * /root/kalamdb can write backups there, but nowhere else in /root. */
 static void base_in_closed_directory(void **state) {
     struct kl_backup_rules inside = rules;
     inside.base = CLOSED "/base";
@@ -235,7 +242,7 @@ static void base_in_closed_directory(void **state) {
     FAILS(kl_backup_may_create(&inside, CLOSED "/monday", &err), KL_E_INVALID_INPUT, "in or below " CLOSED);
 }
 
-/* A disk that is full or fails, at each point in turn. */
+/* Injects an I/O error at each write and sync in turn, and checks that a failed backup leaves no files. */
 static void faults(void **state) {
     static const char *const points[] = {"backup.write", "backup.list", "backup.sync"};
     const struct kl_backup_about about = {.server_version = "1"};

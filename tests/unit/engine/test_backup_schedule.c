@@ -1,4 +1,4 @@
-/* Backup schedules under a clock that the test sets: regular times, missed ones, failures, what is kept. */
+/* Tests backup schedules with a fake clock: regular runs, missed runs, failures and retention. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -38,7 +38,7 @@ static const char *ask(const char *columns) {
     return run(sql);
 }
 
-/* Once the background thread has looked, `columns` are this. */
+/* Triggers the scheduler repeatedly until the given columns of system.backup_schedules equal `want`. */
 static void expect(const char *columns, const char *want) {
     WAIT_FOR((kl__timer_hurry(h.engine, kl__schedules_look), strcmp(ask(columns), want) == 0));
 }
@@ -49,7 +49,7 @@ static void create(const char *when) {
     assert_string_equal(run(sql), "Backup schedule 'nightly' created\n");
 }
 
-/* What is in the place, in the order of names. */
+/* Returns the sorted names in the backup directory, each followed by a space, in a static buffer. */
 static const char *folders(void) {
     static char all[4000];
     struct dirent **names;
@@ -84,6 +84,7 @@ static int teardown(void **state) {
     return kl_dir_remove(h.dir) != KL_OK;
 }
 
+/* Checks that a daily schedule runs on time, and that KEEP deletes only older backups that the schedule created. */
 static void every_day_and_the_newest_stay(void **state) {
     (void)state;
     create("EVERY '1 day' AT '03:00' KEEP 2");
@@ -96,7 +97,7 @@ static void every_day_and_the_newest_stay(void **state) {
         WAIT_FOR((kl__timer_hurry(h.engine, kl__schedules_look),
             strncmp(ask("status, last_success_at"), "active|2026-02-", 15) == 0 && a.text[16] == '1' + day));
         if (day == 0) {
-            assert_int_equal(mkdir(other, 0700), 0); /* named like one of its own */
+            assert_int_equal(mkdir(other, 0700), 0); /* a foreign directory whose name matches the schedule's pattern */
         }
     }
     WAIT_FOR(strcmp(folders(),
@@ -104,6 +105,7 @@ static void every_day_and_the_newest_stay(void **state) {
     assert_string_equal(ask("next_run_at, failures, last_error"), "2026-02-05 03:00:00|0|NULL\n");
 }
 
+/* Checks that missed runs cause a single catch-up backup, and checks clock corrections, PAUSE, RESUME and RUN. */
 static void missed_times_are_made_up_once(void **state) {
     struct kl_err err;
     (void)state;
@@ -114,7 +116,7 @@ static void missed_times_are_made_up_once(void **state) {
     assert_int_equal(h_open(&h, &err), KL_OK);
     expect("status, last_success_at, next_run_at", "active|2026-02-10 13:00:00|2026-02-10 18:00:00\n");
     assert_string_equal(folders(), "nightly-2026-01-31T12-00-00Z nightly-2026-02-10T13-00-00Z ");
-    now_us = NOON - 100 * DAY + HOUR; /* the clock was wrong */
+    now_us = NOON - 100 * DAY + HOUR; /* the clock is set back by a large amount */
     expect("status, next_run_at", "active|2025-10-23 18:00:00\n");
     assert_string_equal(run("ALTER BACKUP SCHEDULE nightly PAUSE"), "Backup schedule 'nightly' paused\n");
     now_us = NOON + 20 * DAY + HOUR;
@@ -126,6 +128,7 @@ static void missed_times_are_made_up_once(void **state) {
     expect("status, next_run_at, last_success_at", "active|2026-02-20 18:00:00|2026-02-20 13:00:00\n");
 }
 
+/* Checks that a failed backup is counted and retried, and that a success resets the failure count. */
 static void a_failure_is_tried_again(void **state) {
     struct kl_engine_stats stats;
     (void)state;
@@ -146,7 +149,7 @@ static void a_failure_is_tried_again(void **state) {
     assert_string_equal(folders(), "nightly-2026-02-01T03-00-02Z ");
 }
 
-/* Two at one place, of which one is dropped while its backup is made. */
+/* Checks two schedules that share a directory, one of which is dropped while its backup is running. */
 static void they_do_not_meet(void **state) {
     char sql[700];
     (void)state;
@@ -174,12 +177,13 @@ static void who_is_dropped_leaves_its_backups(void **state) {
     assert_non_null(strstr(run("DROP BACKUP SCHEDULE nightly"), "does not exist"));
     assert_string_equal(folders(), "nightly-2026-01-31T12-00-00Z ");
     now_us += 1000000;
-    create("EVERY '1 day' KEEP 1"); /* what the other has made is not its own */
+    create("EVERY '1 day' KEEP 1"); /* a new schedule with the same name does not delete the old schedule's backups */
     expect("failures, last_success_at", "0|2026-01-31 12:00:01\n");
     assert_string_equal(folders(), "nightly-2026-01-31T12-00-00Z nightly-2026-01-31T12-00-01Z ");
 }
 
-/* It is named, so that it can be dropped, and keeps no other from its turn. */
+/* Checks that a schedule with a corrupt record is still listed and can be dropped, and does not block other
+ * schedules. */
 static void a_damaged_one_is_alone(void **state) {
     struct kl_err err;
     char key[] = {KL_META_BACKUP_SCHEDULE, 'a'};

@@ -1,4 +1,4 @@
-/* INSERT of many rows: keys that are taken are always found, whatever order the rows come in. */
+/* Tests multi-row INSERT: duplicate primary keys are always detected, regardless of the order of the rows. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -9,7 +9,7 @@
 #include "../base/seeded.h"
 
 #define USERS 3
-#define TABLES 6 /* more than a shard has max keys */
+#define TABLES 6 /* enough tables to overflow a shard's cache of the highest key per partition */
 #define KEYS 4000
 
 static struct harness H;
@@ -39,31 +39,33 @@ static void must(const char *user, const char *text) {
 
 static int pick(int n) { return (int)seeded_below((uint64_t)n); }
 
-/* ---- what is there, by the book ---- */
+/* ---- model of the expected contents ---- */
 
 struct partition {
     char user[8];
     int table;
-    int top; /* the highest key so far */
+    int top; /* highest key inserted so far */
     bool has[KEYS];
 };
 static struct partition parts[USERS * TABLES];
 
-/* Which keys the next INSERT has: mostly above all others and rising, as a load would. */
+/* Fills `keys` with the keys of the next INSERT, and returns their number. Most batches ascend from above all existing
+ * keys, as in a bulk load. */
 static int choose_keys(const struct partition *p, int keys[]) {
     int n = pick(3) == 0 ? 1 : 2 + pick(120), kind = pick(8);
     int first = kind < 5 ? p->top + 1 + pick(3) : pick(KEYS);
     for (int i = 0; i < n; i++) {
         keys[i] = kind == 7 ? pick(KEYS) : kind == 6 ? first - i : first + i;
         if (kind == 4 && i == n / 2) {
-            keys[i] = pick(KEYS); /* one that may be taken, among many that are not */
+            keys[i] = pick(KEYS); /* one possible duplicate among many new keys */
         }
         keys[i] = keys[i] < 0 ? 0 : keys[i] % KEYS;
     }
     return n;
 }
 
-/* Appends an INSERT to `sql`; returns whether one of its keys is taken. after: what is there when it has run. */
+/* Appends an INSERT to `sql`, and stores the partition's contents after that INSERT in `after`. Returns true if any key
+ * is a duplicate. */
 static bool add_insert(const struct partition *p, int *at, struct partition *after) {
     int keys[122], n = choose_keys(p, keys);
     bool taken = false;
@@ -79,10 +81,12 @@ static bool add_insert(const struct partition *p, int *at, struct partition *aft
     return taken;
 }
 
-/* One INSERT, or two in a transaction that ends well or is given up. q: of the same user. */
+/* Runs one INSERT into `p`, or a transaction that inserts into `p` and `q` and then commits or rolls back. Both
+ * partitions must belong to the same user. */
 static void insert(struct partition *p, struct partition *q) {
     static struct partition after_p, after_q;
-    int at = 0, kind = pick(6); /* 0: committed, 1: rolled back, else alone */
+    /* kind is 0 for a committed transaction, 1 for a rolled-back one, and otherwise a single statement */
+    int at = 0, kind = pick(6);
     at += sprintf(sql, "%s", kind < 2 ? "BEGIN;" : "");
     bool taken = add_insert(p, &at, &after_p);
     if (kind < 2) {
@@ -123,6 +127,7 @@ static void check(const struct partition *p) {
     assert_string_equal(A.text, expected);
 }
 
+/* Runs random inserts and deletes, and compares each result and the final contents with the model. */
 static void taken_keys_are_found(void **state) {
     (void)state;
     must("root", "CREATE NAMESPACE k");

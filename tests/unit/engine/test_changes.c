@@ -1,5 +1,5 @@
-/* What the listener is told, replayed, is what a SELECT returns; concurrent writers, DDL between them, failing
- * commits. */
+/* Tests that replaying the changes passed to the commit listener yields the same rows as a SELECT. Also tests DDL
+ * during concurrent writes, and failed commits. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -14,7 +14,7 @@
 
 static struct harness H;
 
-/* ---- a replica fed by the listener: partition -> _seq -> text of the row ---- */
+/* ---- a replica that the listener maintains: the text of each row by partition and _seq ---- */
 
 struct replica_row {
     uint32_t table;
@@ -25,9 +25,10 @@ struct replica_row {
 static struct replica_row rows[20000];
 static size_t n_rows;
 static uint64_t n_changes;
-static int64_t last_seq[64]; /* per shard: order of the events */
+static int64_t last_seq[64]; /* last _seq seen in each shard, to check the order of changes */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
+/* Formats the encoded row `bytes` as text in `out`, with '|' between the columns. */
 static void text_of(const struct kl_change *c, struct kl_slice bytes, int64_t seq, char out[128]) {
     struct kl_row_view v;
     struct kl_arena arena;
@@ -60,6 +61,7 @@ static void remove_row(const struct kl_change *c) {
     fail_msg("a change names a version that nobody was told of");
 }
 
+/* Listener callback: applies committed changes to the replica, and asserts that _seq increases within each shard. */
 static void committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
     (void)ctx;
     (void)writer;
@@ -153,6 +155,7 @@ static int teardown(void **state) {
 
 static unsigned pick(unsigned n) { return (unsigned)seeded_below((uint64_t)n); }
 
+/* Runs random INSERT, UPDATE and DELETE statements for five users, and compares the replica with SELECT. */
 static void random_dml(void **state) {
     char sql[400];
     struct answer a;
@@ -195,7 +198,7 @@ static void random_dml(void **state) {
     }
 }
 
-/* ---- writers and DDL at the same time ---- */
+/* ---- DDL during concurrent writes ---- */
 
 static _Atomic bool stop_now;
 static _Atomic uint64_t inserted;
@@ -214,6 +217,7 @@ static void *insert_forever(void *arg) {
     return NULL;
 }
 
+/* Checks that adding columns while four threads insert loses no row, and that all rows have the new defaults. */
 static void ddl_beside_writers(void **state) {
     pthread_t threads[4];
     char sql[120];
@@ -247,6 +251,8 @@ static void ddl_beside_writers(void **state) {
     must("root", "DROP TABLE d.t");
 }
 
+/* Checks that a failed commit is neither reported to the listener nor stored, and that later writes fail until a
+ * restart. */
 static void commit_failure(void **state) {
     struct answer a;
     struct kl_err err;

@@ -1,4 +1,4 @@
-/* The index of changes to SHARED tables by user, with records from before it existed. */
+/* Tests the per-user index of changes to SHARED tables, including change records that predate the index. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -57,6 +57,7 @@ static int count_read(const char *user) {
     return n;
 }
 
+/* Checks that once older records are indexed, listing a user's changes reads only that user's records. */
 static void reads_only_own_changes(void **state) {
     struct kl_err err;
     run("root", "CREATE TABLE cards (n INT) WITH (HISTORY = '1 day'); CREATE POLICY p ON cards USING (TRUE)");
@@ -67,7 +68,7 @@ static void reads_only_own_changes(void **state) {
     kl_format_use(KL_FORMAT_LIMITS);
     write_changes("anna", 20);
     write_changes("ann", 1);
-    assert_in_range(count_read("ann"), 3, 8); /* the sweep may have indexed the older ones already */
+    assert_in_range(count_read("ann"), 3, 8); /* the background sweep may already have indexed the older records */
     assert_non_null(strstr(run("ann", "SELECT 'n=' || count(*) FROM system.changes"), "n=3\n"));
 
     assert_int_equal(kl__by_user_fill(h.engine, &err), KL_OK);

@@ -1,5 +1,5 @@
-/* Statements that change the catalog: what the rows forbid, what is told of other users' rows, views as the caller,
- * CREATE TABLE AS that fails, storages on a real disk, what dropping leaves in the store, and the audit log. */
+/* Tests DDL statements: changes that existing rows prevent, errors that must not reveal other users' rows, views, a
+ * failing CREATE TABLE AS, filesystem storages, cleanup after DROP, and the audit log. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -50,6 +50,7 @@ static void reopen(void) {
     assert_int_equal(h_open(&H, &err), KL_OK);
 }
 
+/* Checks that ALTER TABLE fails if any user's rows violate the change, without revealing other users' values. */
 static void rows_decide(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n BIGINT, s TEXT)", NULL);
@@ -68,6 +69,7 @@ static void rows_decide(void **state) {
         "cannot be evaluated for some row");
 }
 
+/* Checks ALTER TABLE operations that the existing rows permit, and that their effects survive a restart. */
 static void rows_allow(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n BIGINT, s TEXT)", NULL);
@@ -90,6 +92,7 @@ static void rows_allow(void **state) {
     user("ann", "SELECT id, amount, s FROM a.u ORDER BY id", "1|5|31\n2|100|1\n");
 }
 
+/* Checks that a view reads the rows of the user who queries it, and checks the errors of view statements. */
 static void views_belong_to_the_caller(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, s TEXT)", NULL);
@@ -104,7 +107,7 @@ static void views_belong_to_the_caller(void **state) {
     bad("INSERT INTO a.v VALUES ('x', 1)", KL_E_EXEC, "cannot insert into view");
     ok("CREATE VIEW a.w AS SELECT word FROM a.v", NULL);
     h_exec(&H, "root", KL_ROLE_SYSTEM, "CREATE OR REPLACE VIEW a.v AS SELECT word FROM a.w", &A);
-    assert_int_not_equal(A.rc, KL_OK); /* would read itself */
+    assert_int_not_equal(A.rc, KL_OK); /* the view would depend on itself */
     user("ann", "SELECT word FROM a.w", "of ann\n");
     ok("CREATE OR REPLACE VIEW a.v AS SELECT s AS word FROM a.t WHERE id = 2", NULL);
     reopen();
@@ -114,6 +117,7 @@ static void views_belong_to_the_caller(void **state) {
     ok("DROP VIEW a.w; DROP VIEW a.v", NULL);
 }
 
+/* Checks CREATE TABLE AS, and that a failure leaves no table behind. */
 static void create_table_as(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY, s TEXT)", NULL);
@@ -125,7 +129,7 @@ static void create_table_as(void **state) {
     ok("SELECT n FROM a.empty", "");
     bad("CREATE SHARED TABLE a.broken AS SELECT 1 / (id - 2) AS n FROM a.t", KL_E_EXEC, "division by zero");
     bad("SELECT * FROM a.broken", KL_E_NOT_FOUND, "broken");
-    /* A row that no table can hold fails when the table is there already. */
+    /* An oversized row fails only after the table has been created, so the table must be removed again. */
     h_exec(&H, "root", KL_ROLE_SYSTEM,
         "CREATE SHARED TABLE a.broken AS SELECT repeat('x', 9000000) AS x, repeat('y', 9000000) AS y", &A);
     assert_int_equal(A.rc, KL_E_TOO_LARGE);
@@ -133,6 +137,7 @@ static void create_table_as(void **state) {
     ok("CREATE SHARED TABLE a.broken AS SELECT 1 AS x", NULL);
 }
 
+/* Checks creating, checking and dropping a filesystem storage, including unusable directories. */
 static void storages(void **state) {
     char sql[1024], dir[512], again[512];
     (void)state;
@@ -143,7 +148,7 @@ static void storages(void **state) {
     assert_true(kl_path_exists(dir));
     ok("STORAGE CHECK cold", NULL);
     assert_int_equal(strncmp(A.text, "cold|healthy|true|true|true|true|", 33), 0);
-    /* A file where a folder should be. */
+    /* The base directory is a regular file. */
     struct kl_err err;
     kl_err_clear(&err);
     snprintf(again, sizeof(again), "%s/file", H.dir);
@@ -162,7 +167,8 @@ static void storages(void **state) {
     ok("DROP TABLE a.t; DROP STORAGE cold; DROP STORAGE IF EXISTS cold", NULL);
 }
 
-/* Entries of a family that belong to an id. */
+/* Returns the number of entries in a column family that belong to the table or index `id`, or of all entries if id is
+ * 0. */
 static size_t left(enum kl_cf cf, uint32_t id) {
     size_t n = 0;
     struct kl_iter *it = kl_iter_new(H.store, &(struct kl_iter_options){.cf = cf});
@@ -178,6 +184,7 @@ static size_t left(enum kl_cf cf, uint32_t id) {
 }
 static void wait_for_nothing(enum kl_cf cf, uint32_t id) { WAIT_FOR(left(cf, id) == 0); }
 
+/* Checks that dropping a constraint or a table eventually deletes its index entries, keys and rows from the store. */
 static void dropping_leaves_nothing(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n INT, s TEXT UNIQUE); CREATE INDEX by_n ON a.t "
@@ -224,19 +231,21 @@ static struct seen read_audit(void) {
     return s;
 }
 
+/* Checks which statements are recorded in the audit log, and that the entries survive a restart. */
 static void audit(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY); ALTER TABLE a.t ADD COLUMN n INT", NULL);
-    ok("CREATE NAMESPACE IF NOT EXISTS a; ALTER TABLE a.t DROP COLUMN IF EXISTS nope", NULL); /* changes nothing */
+    /* statements that change nothing are not audited */
+    ok("CREATE NAMESPACE IF NOT EXISTS a; ALTER TABLE a.t DROP COLUMN IF EXISTS nope", NULL);
     bad("CREATE USER TABLE a.t (id INT PRIMARY KEY)", KL_E_EXISTS, "");
     ok("CREATE USER 'ann' WITH PASSWORD 'Very-Secret-1' ROLE user; DROP TABLE a.t", NULL);
-    for (int i = 0; i < 20; i++) { /* the first stands for all of this minute */
+    for (int i = 0; i < 20; i++) { /* repeated impersonation is audited only once per minute */
         ok("EXECUTE AS USER 'ann' (SELECT 1)", NULL);
     }
     h_exec(&H, "bob", KL_ROLE_USER, "EXECUTE AS USER 'ann' (SELECT 1)", &A);
     assert_int_equal(A.rc, KL_E_PERMISSION_DENIED);
     struct seen s;
-    WAIT_FOR((s = read_audit()).n >= 7); /* the last two are posted */
+    WAIT_FOR((s = read_audit()).n >= 7); /* the last two entries are written asynchronously */
     assert_string_equal(s.text, "root CREATE_NAMESPACE namespace:a []\n"
                                 "root CREATE_TABLE a.t [user]\n"
                                 "root ALTER_TABLE a.t [ADD COLUMN n INT]\n"
@@ -250,7 +259,7 @@ static void audit(void **state) {
     assert_string_equal(read_audit().text, s.text);
 }
 
-/* What is older than what is kept goes, and nothing else. */
+/* Checks that the sweep deletes exactly the audit entries that are older than the retention period of 90 days. */
 static void audit_forgets(void **state) {
     struct kl_batch *b = kl_batch_new(H.store);
     struct kl_err err;

@@ -1,4 +1,4 @@
-/* Damaged records of durable streams: `--check` finds them, and a sweep goes on behind them. */
+/* Tests with corrupt durable stream records: `--check` reports them, and a sweep continues past them. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,7 +15,7 @@ static struct kl__durable_scope in;
 static struct kl_durable_stream source, fork_;
 static struct kl_err err;
 
-/* A stream of two appends, and a fork of its first. */
+/* Creates a stream with two appends, and a fork that branches off after the first append. */
 static int setup(void **state) {
     kl_dir_remove(DIR_PATH);
     assert_int_equal(kl_store_open(&(struct kl_store_options){.path = DIR_PATH}, &engine.o.store, &err), KL_OK);
@@ -52,6 +52,7 @@ static void assert_found(const char *problems) {
     assert_string_equal(said, problems);
 }
 
+/* Corrupts the stream records in one respect at a time, and checks the problem that is reported for each. */
 static void test_each_fault_is_named(void **state) {
     assert_found("");
     source.tail.appends++;

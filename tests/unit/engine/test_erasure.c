@@ -1,4 +1,5 @@
-/* Erasure of dropped users: the grace period by the clock, and who may write meanwhile. */
+/* Tests the erasure of dropped users: the grace period, using a fake clock, and which users can write during an
+ * erasure. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -14,7 +15,7 @@
 
 static struct harness h;
 static struct answer a;
-static _Atomic int days; /* that the wall clock is ahead */
+static _Atomic int days; /* number of days by which the fake wall clock is ahead of the real one */
 
 static int64_t wall_us(void *ctx) {
     struct timespec t;
@@ -54,6 +55,7 @@ static void make_ann(void) {
     assert_int_equal(a.rc, KL_OK);
 }
 
+/* Checks that a dropped user can be restored after 29 days, and that the user's rows are erased after 31 days. */
 static void grace_period(void **state) {
     make_ann();
     assert_string_equal(run("root", "DROP USER 'ann'"), "User 'ann' dropped (soft delete)\n");
@@ -68,14 +70,14 @@ static void grace_period(void **state) {
     days = 62;
     kl__erasures_sweep(h.engine);
     assert_non_null(
-        strstr(run("root", "RESTORE USER 'ann'"), "User 'ann'")); /* is being erased, or not found any more */
+        strstr(run("root", "RESTORE USER 'ann'"), "User 'ann'")); /* the user is being erased or is already gone */
     assert_int_not_equal(a.rc, KL_OK);
     wait_for_receipt();
     assert_string_equal(run("root", "SELECT rows, files FROM system.erasures"), "2|0\n");
     assert_string_equal(run("ann", "SELECT count(*) FROM e.t"), "0\n");
 }
 
-/* A request that was let in before the user was dropped. */
+/* Checks that a request that was authenticated before its user was dropped cannot write. Other users still can. */
 static void late_writes(void **state) {
     struct kl__erasure x;
     make_ann();

@@ -1,4 +1,5 @@
-/* What one engine commits, applied to a second one: the same store, the same answers, the same events. */
+/* Applies the commits of a leader engine to a follower engine, and checks that both have the same store contents,
+ * return the same query results and report the same change events. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,7 +16,7 @@ static struct harness leader, follower;
 static struct kl_tail *tail;
 static struct answer a, b;
 
-/* ---- events, as text, in the order of each shard ---- */
+/* ---- change events, recorded as text per shard ---- */
 
 struct events {
     pthread_mutex_t lock;
@@ -39,6 +40,7 @@ static void put_row(struct kl_buf *out, const struct kl_change *c, struct kl_sli
     kl_arena_deinit(&arena);
 }
 
+/* Commit listener: appends a line that describes each change to the event text of the change's shard. */
 static void committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
     struct events *e = ctx;
     (void)writer;
@@ -59,7 +61,7 @@ static void committed(void *ctx, unsigned writer, const struct kl_change *change
     pthread_mutex_unlock(&e->lock);
 }
 
-/* ---- both ---- */
+/* ---- leader and follower ---- */
 
 static void open_one(struct harness *h, const char *name, struct events *e) {
     struct kl_err err;
@@ -112,7 +114,7 @@ static void read_commit(struct kl_buf *entry) {
     assert_int_equal(kl_entry_end(&w, &err), KL_OK);
 }
 
-/* All that the leader has committed. */
+/* Applies to the follower all of the leader's commits that it has not applied yet. */
 static void feed(void) {
     struct kl_buf entry = {0};
     struct kl_commit_at at;
@@ -128,7 +130,7 @@ static void feed(void) {
     kl_buf_deinit(&entry);
 }
 
-/* ---- are they equal? ---- */
+/* ---- comparing the two engines ---- */
 
 static bool is_own(enum kl_cf cf, struct kl_slice key) {
     return cf == KL_CF_META && (key.ptr[0] == KL_META_SHARD || key.ptr[0] == KL_META_APPLIED);
@@ -156,7 +158,8 @@ static bool same_family(enum kl_cf cf) {
     return same;
 }
 
-/* The leader's housekeeping writes now and then: then there is more to feed. */
+/* Returns whether both stores have the same contents. Applies pending commits first, because the leader's background
+ * maintenance can write at any time. */
 static bool same_stores(void) {
     feed();
     for (int cf = 0; cf < KL_CF_COUNT; cf++) {
@@ -195,8 +198,9 @@ static void check_all(void) {
     WAIT_FOR((feed(), same_events()));
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
+/* Runs random inserts, updates, deletes and transactions on the leader, and compares the follower with it. */
 static void test_rows(void **state) {
     static const char *const users[] = {"root", "ann", "bob"};
     char sql[300];
@@ -215,7 +219,7 @@ static void test_rows(void **state) {
         case 1:
             snprintf(sql, sizeof(sql), "UPDATE %s SET n = n + 1, v = 'u%d' WHERE id = %d", table, i, id);
             break;
-        case 2: /* a version that nobody ever sees */
+        case 2: /* the first UPDATE writes a row version that is never visible outside the transaction */
             snprintf(sql, sizeof(sql),
                 "BEGIN; UPDATE %s SET n = 1 WHERE id = %d; UPDATE %s SET n = 2, v = 't%d' WHERE id = %d;"
                 "INSERT INTO f.k VALUES ('t', %d); COMMIT",
@@ -226,7 +230,7 @@ static void test_rows(void **state) {
                 table, id, i, i, i);
         }
         lead_as(user, sql);
-        if (seeded_below(4) == 0) { /* the follower answers from its caches, which must not be old */
+        if (seeded_below(4) == 0) { /* the follower serves these reads from its caches, which must not be stale */
             feed();
             snprintf(sql, sizeof(sql), "SELECT * FROM %s WHERE id = %d", table, id);
             ask_both(user, sql);
@@ -242,6 +246,7 @@ static void test_rows(void **state) {
 #define TABLES                                                                                                         \
     "SELECT * FROM system.tables WHERE namespace_id <> 'system' AND namespace_id <> 'information_schema' ORDER BY 1"
 
+/* Checks that the follower's catalog reflects created, renamed, altered and dropped tables, views and namespaces. */
 static void test_definitions(void **state) {
     (void)state;
     lead("CREATE NAMESPACE d; CREATE TABLE d.a (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');"
@@ -256,7 +261,7 @@ static void test_definitions(void **state) {
     check_all();
     ask_both("root", "SELECT * FROM d.a ORDER BY id");
     ask_both("root", "SELECT * FROM d.w ORDER BY y");
-    /* The system's relations are as old as the data directory was when it was opened. */
+    /* The system namespaces are excluded because their creation time depends on when each data directory was opened. */
     ask_both(
         "root", "SELECT * FROM system.namespaces WHERE name NOT IN ('system', 'information_schema') ORDER BY name");
     ask_both("root", TABLES);
@@ -266,6 +271,7 @@ static void test_definitions(void **state) {
     ask_both("root", TABLES);
 }
 
+/* Checks that the follower accepts a token issued by the leader until the user's password changes. */
 static void test_users(void **state) {
     struct kl_session s = {.user = KL_S("carl"), .role = KL_ROLE_USER};
     struct kl_token_claims claims = {.subject = s.user, .role = s.role, .kind = KL_TOKEN_ACCESS}, ret;
@@ -277,7 +283,8 @@ static void test_users(void **state) {
     kl_arena_init(&arena, 0);
     lead("CREATE USER 'carl' WITH PASSWORD 'SecureKey123!' ROLE 'user'");
     check_all();
-    /* Both sign with the same secret, and a new password ends what was signed before. */
+    /* Both engines sign tokens with the same secret. A password change invalidates the tokens that were issued before
+     * it. */
     assert_int_equal(kl_tokens_issue(leader.tokens, &claims, &jwt), KL_OK);
     assert_int_equal(
         kl_auth_token(follower.tokens, follower.store, kl_buf_view(&jwt), KL_TOKEN_ACCESS, &arena, &ret, &user, &err),
@@ -305,7 +312,7 @@ static void test_topics(void **state) {
     ask_both("root", "SELECT * FROM system.topics ORDER BY 1, 2");
 }
 
-/* Rows move into files, which both can read here. */
+/* Checks the follower after a flush has archived rows. In this test both engines share one storage directory. */
 static void test_flush(void **state) {
     (void)state;
     lead("CREATE NAMESPACE m; CREATE TABLE m.u (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER');"
@@ -318,7 +325,7 @@ static void test_flush(void **state) {
     ask_both("root", "SELECT * FROM m.u ORDER BY id");
     ask_both("root", "SELECT job_id, status, message FROM system.jobs ORDER BY job_id");
     lead("UPDATE m.u SET v = 'new' WHERE id = 2; DELETE FROM m.u WHERE id = 3");
-    check_all(); /* with what the row was before */
+    check_all(); /* the change events must include the old values of the archived rows */
     ask_both("root", "SELECT * FROM m.u ORDER BY id");
 }
 
@@ -343,7 +350,7 @@ static void *feed_thread(void *arg) {
     return arg;
 }
 
-/* Definitions that come while its disk is full hold up nobody who asks for the catalog. */
+/* Checks that the follower's catalog stays available to readers while a DDL commit is blocked by a full disk. */
 static void test_full_disk(void **state) {
     pthread_t thread;
     (void)state;
@@ -362,7 +369,7 @@ static void test_full_disk(void **state) {
     check_all();
 }
 
-/* It goes on where it stopped, and knows what it knew. */
+/* Checks that a restarted follower remembers its applied log position and continues from there. */
 static void test_restart(void **state) {
     struct kl_position at, again;
     struct kl_err err;
@@ -379,7 +386,8 @@ static void test_restart(void **state) {
     ask_both("root", "SELECT * FROM default.r");
 }
 
-/* Another server has made the entry: nothing in it is certain. */
+/* Checks that a log entry with a malformed row key is rejected. Entries come from another server, so they must be
+ * validated. */
 static void test_damaged(void **state) {
     const struct kl_position at = {.index = UINT32_MAX, .term = 1};
     struct kl_batch *batch = kl_batch_new(follower.store);

@@ -1,5 +1,6 @@
-/* Cached partitions and their indexes against the store: under random commits of every kind, at new and old moments,
- * forward and backward, a cursor in memory gives what one in the store gives. */
+/* Compares cached partitions and their indexes with the store. After random commits of every kind, a cursor over the
+ * cache must return the same entries as a cursor over the store, in both directions and for both new and old
+ * snapshots. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -15,11 +16,11 @@
 
 #define KEYS 1500
 #define ROUNDS 60
-#define KEPT 4 /* old moments */
+#define KEPT 4 /* number of snapshots that stay open at a time */
 
 static struct harness H = {.writers = 2, .cache_bytes = 64 << 20, .bulk_ops = 3000};
 static struct answer A;
-static size_t in_memory; /* comparisons in which one side was */
+static size_t in_memory; /* number of index comparisons in which the entries really came from the cache */
 
 static int pick(int n) { return (int)seeded_below((uint64_t)n); }
 
@@ -36,13 +37,14 @@ KL_PRINTF(1, 2) static const char *sql(const char *format, ...) {
     return A.text;
 }
 
-/* ---- moments ---- */
+/* ---- snapshots ---- */
 
 struct moment {
     struct kl__read_view view;
     struct kl_table *table;
-    struct kl_scan cached, stored; /* the latter has no view, as a job's */
-    struct kl__entries *held;      /* of the key: open since the moment was new */
+    /* `stored` has no read view, like the scan of a background job, so it bypasses the cache */
+    struct kl_scan cached, stored;
+    struct kl__entries *held; /* primary key entries that have been open since the snapshot was taken */
 };
 
 static void take_moment(struct moment *m) {
@@ -63,7 +65,8 @@ static void end_moment(struct moment *m) {
     *m = (struct moment){0};
 }
 
-/* As statements would by reading. */
+/* Returns whether the partition and all its indexes are cached. Otherwise reports cache misses, as reading statements
+ * would, so that they get loaded. */
 static bool is_loaded(void) {
     struct moment m;
     take_moment(&m);
@@ -82,7 +85,7 @@ static bool is_loaded(void) {
     return all;
 }
 
-/* ---- comparing ---- */
+/* ---- comparisons ---- */
 
 struct listed {
     struct kl_arena arena;
@@ -90,7 +93,7 @@ struct listed {
     size_t n;
 };
 
-/* The model: all entries, forward through the store. */
+/* Builds the expected result by reading all entries from the store in key order. */
 static void list_entries(struct kl__entries *stored, struct listed *ret) {
     struct kl__cursor c = {0};
     const struct kl__entry *e;
@@ -102,13 +105,15 @@ static void list_entries(struct kl__entries *stored, struct listed *ret) {
     kl__cursor_deinit(&c);
 }
 
-/* A key that is there or its beginning; now and then none. */
+/* Returns a random range bound: an existing key, a prefix of one, or sometimes no bound. */
 static struct kl_slice some_bound(const struct listed *all) {
     struct kl_slice key = all->n > 0 && pick(4) > 0 ? all->entries[pick((int)all->n)].key : KL_SLICE_NONE;
     key.len -= key.len > 1 && pick(3) == 0;
     return key;
 }
 
+/* Checks that forward and backward cursors over `range`, and the entry count, agree with the expected entries in
+ * `all`. */
 static void compare_range(struct kl__entries *x, const struct listed *all, struct kl__key_range range) {
     struct kl__cursor forward = {0}, backward = {0};
     const struct kl__entry *e = NULL;
@@ -121,7 +126,7 @@ static void compare_range(struct kl__entries *x, const struct listed *all, struc
     }
     kl__cursor_seek(&forward, x, range, false);
     kl__cursor_seek(&backward, x, range, true);
-    for (size_t i = 0; i < 2 * (to - from); i++) { /* in turns: they share an iterator */
+    for (size_t i = 0; i < 2 * (to - from); i++) { /* alternate between the cursors, because they share an iterator */
         const struct kl__entry *expected = &all->entries[i % 2 ? to - 1 - i / 2 : from + i / 2];
         assert_int_equal(kl__cursor_next(i % 2 ? &backward : &forward, &e, NULL), KL_OK);
         assert_int_equal(e->seq, expected->seq);
@@ -135,6 +140,7 @@ static void compare_range(struct kl__entries *x, const struct listed *all, struc
     kl__cursor_deinit(&backward);
 }
 
+/* Looks up 20 random primary keys and checks each result against the expected entries in `all`. */
 static void compare_keys(struct kl__entries *x, const struct listed *all) {
     struct kl__entry found;
     struct kl_buf key = {0};
@@ -152,6 +158,7 @@ static void compare_keys(struct kl__entries *x, const struct listed *all) {
     kl_buf_deinit(&key);
 }
 
+/* Compares range scans and key lookups on one index between the store and the cache. Index 0 is the primary key. */
 static void compare_index(const struct moment *m, uint32_t index) {
     static struct listed all;
     struct kl__entries *stored = kl__entries_open(H.engine, &m->stored, index);
@@ -173,6 +180,8 @@ static void compare_index(const struct moment *m, uint32_t index) {
     kl_arena_deinit(&all.arena);
 }
 
+/* Scans the table through the cache and through the store, in a random direction, and checks that the rows are
+ * equal. */
 static void compare_rows(const struct moment *m) {
     static const int16_t slots[] = {KL_COL_SEQ, 0, 1};
     struct kl_scan scans[] = {m->cached, m->stored};
@@ -211,7 +220,7 @@ static void compare(const struct moment *m) {
     }
 }
 
-/* ---- changing ---- */
+/* ---- random changes ---- */
 
 static void flush(void) {
     const char *id = strstr(sql("STORAGE FLUSH TABLE c.t"), "Job ID: ");
@@ -228,6 +237,8 @@ static void insert(int from, int to) {
         1 + pick(9), from, from, KL_MIN(to, KEYS));
 }
 
+/* Makes a random change to the rows. In certain rounds, first changes the schema, flushes the table or replaces all
+ * rows. */
 static void change(int round) {
     int at = pick(KEYS), n = pick(3) > 0 ? pick(10) : pick(600);
     if (round == ROUNDS / 4) {
@@ -260,6 +271,7 @@ static void change(int round) {
     }
 }
 
+/* Makes random changes, and after each one compares the cache with the store at a new snapshot and at an older one. */
 static void test_against_the_store(void **state) {
     struct moment kept[KEPT] = {0};
     (void)state;
@@ -280,7 +292,7 @@ static void test_against_the_store(void **state) {
     assert_true(in_memory >= 4 * ROUNDS);
 }
 
-/* ---- beside a writer ---- */
+/* ---- with a concurrent writer ---- */
 
 static _Atomic bool writing;
 
@@ -295,7 +307,8 @@ static void *write_on(void *arg) {
     return arg;
 }
 
-/* Commits are under way when it is loaded and when it is read; one key has version after version. */
+/* Loads and reads the cached partition while another thread keeps committing. Every commit updates row 5, so that key
+ * has many versions. */
 static void test_beside_a_writer(void **state) {
     pthread_t writer;
     struct moment m;

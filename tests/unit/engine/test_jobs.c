@@ -1,4 +1,5 @@
-/* Background jobs: their states, what stops and crashes leave of them, statements about them. */
+/* Tests background jobs: state transitions, recovery after a shutdown or crash, and the SQL statements that manage
+ * jobs. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -17,7 +18,7 @@ static struct answer a;
 static _Atomic int runs, at_work, most_at_work, failures;
 static _Atomic bool go;
 
-/* The wall clock, `days` ahead. */
+/* Number of days by which the fake wall clock is ahead of the real one. */
 static _Atomic int days;
 
 static int64_t wall_us(void *ctx) {
@@ -27,7 +28,8 @@ static int64_t wall_us(void *ctx) {
     return (t.tv_sec + days * 86400ll) * 1000000 + t.tv_nsec / 1000;
 }
 
-/* Its subject says what it does. */
+/* Runs a test job. The job's subject selects the behavior: "wait" blocks until released or cancelled, "nothing" reports
+ * no change, "io" fails with an I/O error `failures` times, "fail" always fails, and any other subject succeeds. */
 static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     const char *what = kl__job_subject(job);
     (void)e;
@@ -38,7 +40,7 @@ static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_e
         most_at_work = KL_MAX(n, most_at_work);
         kl__job_progress(job, 0.42);
         while (!go && !*kl__job_stop(job)) {
-            usleep(200); /* as a job would, in steps */
+            usleep(200); /* simulates one step of a long job */
         }
         at_work--;
         return go ? KL_OK : KL_E_CANCELLED;
@@ -104,14 +106,16 @@ static const char *show(const char *id) {
     return sql(text);
 }
 
-/* Until system.jobs says so, ten seconds at most. */
+/* Waits up to about ten seconds until system.jobs shows `row` for the job, and fails the test otherwise. */
 static void expect(const char *id, const char *row) {
     for (int i = 0; i < 10000 && strcmp(show(id), row) != 0; i++) {
-        usleep(1000); /* between two looks: the assertion then shows both texts */
+        usleep(1000); /* polling interval; on a timeout, the assertion below prints both strings */
     }
     assert_string_equal(show(id), row);
 }
 
+/* Checks the states of jobs that complete, are skipped, fail or are retried, and that a key is unique among unfinished
+ * jobs. */
 static void states(void **state) {
     char id[KL__JOB_ID_BYTES], other[KL__JOB_ID_BYTES];
     (void)state;
@@ -138,6 +142,8 @@ static void states(void **state) {
     expect(other, "completed|at wait|NULL|0|true\n");
 }
 
+/* Checks the limit on concurrently running jobs, and that a subject that is too long or contains a NUL byte is
+ * rejected. */
 static void limits(void **state) {
     char id[KL__JOB_ID_BYTES], big[KL__JOB_TEXT_MAX + 2];
     struct kl_err err;
@@ -170,6 +176,7 @@ static void kill_job(const char *id, const char *format) {
     assert_non_null(strstr(sql(text), answer));
 }
 
+/* Cancels a queued and a running job with KILL JOB, and checks that both are still cancelled after a restart. */
 static void cancelling(void **state) {
     char first[KL__JOB_ID_BYTES], second[KL__JOB_ID_BYTES];
     (void)state;
@@ -191,6 +198,7 @@ static void cancelling(void **state) {
     assert_string_equal(show(second), "cancelled|NULL|NULL|0|true\n");
 }
 
+/* Checks that after a restart a finished job keeps its state, and unfinished jobs are queued again and complete. */
 static void restarts(void **state) {
     char done[KL__JOB_ID_BYTES], running[KL__JOB_ID_BYTES], queued[KL__JOB_ID_BYTES];
     (void)state;
@@ -213,7 +221,7 @@ static void restarts(void **state) {
     expect(queued, "completed|at wait|NULL|0|true\n");
 }
 
-/* ---- records as a crash, or another version, may have left them ---- */
+/* ---- job records as a crash or another server version could leave them ---- */
 
 struct put {
     struct kl__awaited wait;
@@ -221,6 +229,7 @@ struct put {
     size_t n;
 };
 
+/* Writer command that stores the given job records, plus one corrupt record. */
 static enum kl_rc apply_put(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct put *p = KL_CONTAINER_OF(c, struct put, wait.cmd);
     (void)w;
@@ -263,6 +272,7 @@ static size_t count_records(void) {
     return n;
 }
 
+/* Checks that finished jobs are deleted by age and by count, and that a corrupt record is left in place. */
 static void what_is_kept(void **state) {
     enum { MORE = 20, OLD = 5, ALL = KL__JOBS_KEPT + MORE };
     struct kl__job *jobs = kl_xcalloc(ALL, sizeof(*jobs));
@@ -275,9 +285,9 @@ static void what_is_kept(void **state) {
         bool old = i >= ALL - OLD;
         jobs[i] = record(KL__JOB_COMPLETED, i, now_us - (old ? KL__JOBS_KEPT_DAYS + 1 : 1) * day_us);
     }
-    jobs[0].status = KL__JOB_RUNNING; /* the process died for the last time that it may */
+    jobs[0].status = KL__JOB_RUNNING; /* the server crashed during this job, which reaches the limit on crashes */
     jobs[0].crashes = 4;
-    jobs[1].status = KL__JOB_CANCELLED; /* and before its thread noticed */
+    jobs[1].status = KL__JOB_CANCELLED; /* the server crashed before the job's thread noticed the cancellation */
     jobs[1].finished_us = 0;
     struct put p = {.jobs = jobs, .n = ALL};
     kl__awaited_init(&p.wait, h.engine, KL_SHARD_META, apply_put);
@@ -294,8 +304,8 @@ static void what_is_kept(void **state) {
     WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.total <= KL__JOBS_KEPT));
     assert_int_equal(n.total, KL__JOBS_KEPT);
     assert_string_equal(show("TE-000000000001"), "");
-    sql("CREATE NAMESPACE later");                        /* written after them */
-    assert_int_equal(count_records(), KL__JOBS_KEPT + 1); /* and the damaged one */
+    sql("CREATE NAMESPACE later");                        /* commits after the deletions of the job records */
+    assert_int_equal(count_records(), KL__JOBS_KEPT + 1); /* the extra record is the corrupt one */
     days = KL__JOBS_KEPT_DAYS;
     kl__jobs_sweep(h.engine);
     kl__jobs_count(h.engine->jobs, &n);
@@ -319,8 +329,10 @@ static void crashes(void **state) {
     assert_int_equal(runs, 0);
 }
 
-/* ---- STORAGE FLUSH while no flush can run ---- */
+/* ---- STORAGE FLUSH while all job threads are busy ---- */
 
+/* Checks the messages of STORAGE FLUSH when there is nothing to flush, when it queues a job and when one is already
+ * queued. */
 static void flushes(void **state) {
     char id[KL__JOB_ID_BYTES], text[100];
     (void)state;
@@ -335,7 +347,7 @@ static void flushes(void **state) {
     WAIT_FOR(at_work == 2);
     h_exec(&h, "ann", KL_ROLE_USER, "INSERT INTO f.a VALUES (1)", &a);
     assert_int_equal(a.rc, KL_OK);
-    sql("INSERT INTO f.b VALUES (1); DELETE FROM f.b WHERE id = 1"); /* tombstones count */
+    sql("INSERT INTO f.b VALUES (1); DELETE FROM f.b WHERE id = 1"); /* tombstones count as pending writes */
     static const char started[] = "Storage flush started for table 'f.a'. Job ID: FL-";
     assert_memory_equal(sql("STORAGE FLUSH TABLE f.a"), started, strlen(started));
     snprintf(id, sizeof(id), "%.15s", a.text + strlen(started) - 3);
@@ -353,7 +365,7 @@ static void flushes(void **state) {
     assert_memory_equal(sql("STORAGE FLUSH TABLE f.a"), started, strlen(started));
 }
 
-/* More ids than other answers have room for. */
+/* Checks that the result lists all 60 job IDs, although it is longer than the buffer for ordinary result messages. */
 static void flush_many(void **state) {
     char id[KL__JOB_ID_BYTES], text[100];
     (void)state;

@@ -1,4 +1,4 @@
-/* The list behind system.queries and system.transactions: order, threads. */
+/* Tests the list that backs system.queries and system.transactions: iteration order and concurrent access. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -23,13 +23,14 @@ static enum kl_rc ids(void *ctx, struct kl__running *e) {
     return strlen(ctx) < 2 ? KL_OK : KL_E_END;
 }
 
+/* Checks that entries are visited in insertion order, that iteration can stop early, and that removal is idempotent. */
 static void transactions(void **state) {
     (void)state;
     struct kl__running_list *l = kl__running_list_new();
     struct kl__txn_entry a = {.id = "a"}, b = {.id = "b"}, c = {.id = "c"};
     char text[8] = "";
     int n = 0;
-    kl__running_leave(l, &a.running); /* never entered */
+    kl__running_leave(l, &a.running); /* removing an entry that was never added does nothing */
     kl__running_enter(l, &a.running);
     kl__running_enter(l, &b.running);
     kl__running_enter(l, &c.running);

@@ -1,4 +1,4 @@
-/* How long a transaction can keep others waiting for a row lock. */
+/* Tests the limit on how long a transaction can keep other transactions waiting for a row lock. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,7 +12,7 @@ static int64_t now_ms = 100000;
 
 static int64_t mono_ns(void *ctx) { return now_ms * 1000000; }
 
-/* Runs a statement that locks one row, and returns whether it has the lock. */
+/* Runs a statement that locks one row, and returns whether it acquired the lock. */
 static bool try_lock(struct kl__locker *me) {
     static const struct kl__workspace ws;
     static const struct kl_table table = {.id = 1, .type = KL_TABLE_SHARED};

@@ -1,4 +1,4 @@
-/* Requests that happen once: on several writers, and a day later. */
+/* Tests requests with an idempotency key: with several writer threads, and after the key expires a day later. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -56,7 +56,8 @@ static void run(const char *user, const char *key, const char *sql, const char *
     }
 }
 
-/* The record belongs to the user, the rows to another writer's shard. */
+/* Checks idempotency when the key's record is in the user's shard and the rows are in a shard of another writer
+ * thread. */
 static void several_writers(void **state) {
     static const char *const users[] = {"ann", "bob", "cid", "dan", "eve", "fay"};
     char expect[32];
@@ -89,12 +90,13 @@ static void run_large(const char *key, bool repeated) {
     assert_int_equal(A.repeated, repeated);
 }
 
+/* Checks that an idempotency key expires after a day, and that the sweep deletes only the expired records. */
 static void a_day_later(void **state) {
     char key[16];
     (void)state;
     run("root", NULL, "CREATE NAMESPACE o", "Namespace 'o' created successfully\n", false);
     run("root", NULL, "CREATE USER TABLE o.t (id INT)", "user table o.t created successfully\n", false);
-    for (int i = 0; i < 600; i++) { /* more than are removed at once */
+    for (int i = 0; i < 600; i++) { /* more records than the sweep deletes in one batch */
         snprintf(key, sizeof(key), "%d", i);
         run(i % 50 > 0 ? "ann" : "bob", key, "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
     }
@@ -105,7 +107,8 @@ static void a_day_later(void **state) {
     kl__once_sweep(H.engine);
     assert_int_equal(count_records(), 602);
     ahead_us = DAY_US + 1000000;
-    run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false); /* as if it had never been */
+    /* the key has expired, so the statement runs again */
+    run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
     run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
     kl__once_sweep(H.engine);
     assert_int_equal(count_records(), 2);

@@ -1,4 +1,5 @@
-/* Which partitions stay in memory, and what they show of commits that are under way or fail. */
+/* Tests the partition cache: eviction, and the rows that are visible while a commit is in progress or after it has
+ * failed. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -14,7 +15,7 @@ static struct kl__partition_cache *cache;
 static struct kl_table tables[8];
 static const char bytes[200];
 
-/* Rows have the numbers 1 .. n. */
+/* Loads a partition whose rows have _seq 1 to n, and returns whether the cache accepted it. */
 static bool load(size_t table, const char *user, int64_t n) {
     struct kl__cached_partition *p = kl__cache_load_begin(cache, tables[table].id, kl_slice_str(user), 0);
     uint64_t partitions, held;
@@ -42,11 +43,11 @@ static void test_one_user_cannot_take_it_all(void **state) {
     }
     assert_in_range(loaded, 2, KL_LEN(tables) - 1);
     assert_int_equal(size_of(0, "small"), 1000);
-    assert_int_equal(size_of(0, "greedy"), 3000); /* nor do a user's own take turns */
+    assert_int_equal(size_of(0, "greedy"), 3000); /* a user's partitions do not evict each other either */
 
     assert_true(load(0, "late", 4000));
     assert_int_equal(size_of(0, "small"), 1000);
-    assert_int_equal(size_of(1, "greedy"), 0); /* the one that he has not read for the longest */
+    assert_int_equal(size_of(1, "greedy"), 0); /* this user's least recently read partition was evicted */
 }
 
 static void test_too_large(void **state) {
@@ -58,6 +59,7 @@ static void test_too_large(void **state) {
     assert_int_equal(partitions + held, 0);
 }
 
+/* Checks that a pending update is visible only from its _seq on, and that a failed commit evicts the partition. */
 static void test_commits(void **state) {
     const struct kl_change change = {.op = KL_CHANGE_UPDATE,
         .table = &tables[0],
@@ -78,7 +80,8 @@ static void test_commits(void **state) {
     assert_true(kl__cached_partition_row(p, kl__cached_partition_stamp(p, 20), 20, &row));
     kl__cache_commit_end(cache, &commit, false);
     assert_int_equal(size_of(0, "ann"), 0);
-    assert_true(kl__cached_partition_row(p, 10, 3, &row)); /* whoever holds it reads on */
+    /* a reader that holds the evicted partition can still read it */
+    assert_true(kl__cached_partition_row(p, 10, 3, &row));
     kl__cached_partition_release(p);
 }
 

@@ -1,5 +1,5 @@
-/* Queries outside a request, as live queries run them: on a thread of the pool, for a session, at
- * one moment, within limits. */
+/* Tests queries that run outside a request, as live queries do: in the query pool, on behalf of a session, over one
+ * snapshot and within limits. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -19,7 +19,7 @@ static void run(const char *user, const char *sql) {
     }
 }
 
-/* A subscription's query, and its last run. */
+/* The query of a subscription, and the state of its latest run. */
 struct query {
     struct kl_task task;
     struct kl_session session;
@@ -32,6 +32,7 @@ struct query {
     _Atomic bool done;
 };
 
+/* Initializes `q` and binds `sql` as a live query of `user`. The caller releases it with drop(). */
 static void bind(struct query *q, const char *user, const char *sql) {
     struct kl_cat *cat = kl_catalog_acquire(H.catalog);
     *q = (struct query){.session = {.user = kl_slice_str(user), .role = KL_ROLE_USER, .ns = KL_S("q")}};
@@ -72,6 +73,7 @@ static const char *evaluate(struct query *q) {
     return q->rc == KL_OK ? q->sink.out.data : kl_rc_name(q->rc);
 }
 
+/* Starts the engine, and creates a USER, a SHARED and a STREAM table with some rows. */
 static int setup(void **state) {
     struct kl_err err;
     (void)state;
@@ -97,13 +99,15 @@ static int teardown(void **state) {
     return 0;
 }
 
+/* Checks that each query sees only its own user's partition, and that a later run sees newly inserted rows. */
 static void sees_what_is_the_user_s(void **state) {
     static const struct {
-        const char *sql, *alice, *bob, *after; /* after: alice's, when 4 d has come */
+        /* expected results; `after` is alice's result after she inserts (4, 'd') */
+        const char *sql, *alice, *bob, *after;
     } cases[] = {
         {"SELECT id, v FROM q.own ORDER BY id DESC LIMIT 2", "3|c\n2|b\n", "1|z\n", "4|d\n3|c\n"},
         {"SELECT count(*) FROM q.own WHERE v < 'x'", "3\n", "0\n", "4\n"},
-        /* with what it is ordered by */
+        /* the result includes the ORDER BY column */
         {"SELECT v, w FROM q.own JOIN q.pool USING (id) ORDER BY id", "a|one|1\nb|two|2\n", "z|one|1\n",
             "a|one|1\nb|two|2\n"},
         {"SELECT current_user, max(v) FROM q.own GROUP BY 1", "alice|c\n", "bob|z\n", "alice|d\n"},
@@ -135,6 +139,7 @@ static void streams(void **state) {
     drop(&q);
 }
 
+/* Checks the list of partitions that a query reads, in which each partition appears once. */
 static void partitions(void **state) {
     struct query q;
     struct kl_partition p[KL_QUERY_PARTITIONS_MAX];
@@ -158,6 +163,7 @@ static enum kl_rc refuse_row(struct kl_sink *s, const struct kl_val *vals, struc
     return kl_fail(err, KL_E_TOO_LARGE, "enough");
 }
 
+/* Checks that a query stops when it is cancelled, when it times out and when the sink returns an error. */
 static void limits(void **state) {
     static const char *const long_ones[] = {
         "SELECT count(*) FROM q.own a, generate_series(1, 100000000) b, generate_series(1, 1000) c "
@@ -192,7 +198,8 @@ static void limits(void **state) {
     }
 }
 
-/* There is no snapshot of a stream. What comes while it is read may be of a schema that the reader does not know. */
+/* A STREAM table has no snapshots, so rows that are inserted during a read can have a newer schema than the reader
+ * knows. Checks that the scan does not return them. */
 static void a_stream_s_later_schema(void **state) {
     const int16_t slots[] = {0};
     struct kl_source *rows;
@@ -218,7 +225,7 @@ static void a_stream_s_later_schema(void **state) {
     kl_cat_release(before);
 }
 
-/* Whoever holds a plan for long learns that it has to be made again. */
+/* Checks that a plan fails with KL_E_STALE_PLAN after its table is altered, and that binding the query again works. */
 static void stale(void **state) {
     struct query native, duck;
     bind(&native, "alice", "SELECT count(*) FROM q.own");

@@ -1,4 +1,4 @@
-/* Requests through the engine: DDL, DML, isolation, constraints, rollback, restart. */
+/* Tests requests through the whole engine: DDL, DML, user isolation, constraints, rollback and restart. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -46,6 +46,7 @@ static int teardown(void **state) {
     return 0;
 }
 
+/* Creates a USER table and checks basic DML, with each user seeing only their own rows. */
 static void walk(void **state) {
     (void)state;
     ok("CREATE NAMESPACE IF NOT EXISTS chat", "Namespace 'chat' created successfully\n");
@@ -72,6 +73,7 @@ static void walk(void **state) {
     ok_as("bob", KL_ROLE_USER, "SELECT count(*) FROM chat.messages", "0\n");
 }
 
+/* Checks constraint, type and name errors, and which statements of a failed request take effect. */
 static void constraints(void **state) {
     (void)state;
     ok("CREATE NAMESPACE c; CREATE SHARED TABLE c.t (k TEXT PRIMARY KEY, n INT NOT NULL)", NULL);
@@ -95,6 +97,7 @@ static void constraints(void **state) {
     ok("SELECT count(*) FROM c.t WHERE k = 'q'", "1\n");
 }
 
+/* Checks role permissions, user management and EXECUTE AS USER. */
 static void roles(void **state) {
     (void)state;
     bad_as("eve", KL_ROLE_USER, "SELECT * FROM c.t", KL_E_PERMISSION_DENIED, "");
@@ -117,6 +120,7 @@ static void roles(void **state) {
     bad("ALTER USER 'svc' SET ROLE 'dba'", KL_E_NOT_FOUND, "User 'svc' not found");
 }
 
+/* Checks that existing rows stay readable after ALTER TABLE, and that a dropped table's rows do not reappear. */
 static void alter(void **state) {
     (void)state;
     ok("CREATE NAMESPACE al; CREATE TABLE al.t (a INT, b TEXT) WITH (TYPE='USER'); INSERT INTO al.t VALUES (1, 'x')",

@@ -1,4 +1,5 @@
-/* Numbers in a backup that no server can have written: RESTORE fails, and the server and its data directory go on. */
+/* Tests RESTORE with crafted backups that contain values that no server writes. The server must keep running, and its
+ * data directory must stay usable. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -23,7 +24,7 @@ static void root(const char *sql) {
     }
 }
 
-/* How the job ended that the statement started: "status|error". */
+/* Runs a statement that starts a job, waits for the job to finish, and returns "status|error". */
 static const char *outcome(const char *statement) {
     char look[200];
     root(statement);
@@ -38,7 +39,7 @@ static void ignore_line(void *ctx, const char *line) { assert_null(strpbrk(line,
 static void ignore_progress(void *ctx, double done) {}
 static const struct kl_backup_report nobody = {.say = ignore_line, .progress = ignore_progress};
 
-/* Writes a record as it shall be, or several, or none. */
+/* Callback that writes zero or more records to `out` in place of `record`. */
 typedef void edit_record(void *ctx, struct kl_slice record, struct kl_backup_out *out);
 
 static void put_record(struct kl_backup_out *out, struct kl_slice record) {
@@ -46,7 +47,7 @@ static void put_record(struct kl_backup_out *out, struct kl_slice record) {
     assert_int_equal(kl_backup_put(out, record, &err), KL_OK);
 }
 
-/* Archived rows have files of their own, which stay as they are. */
+/* Copies a backup file unchanged if it is a segment (archived rows in Parquet format). Returns whether it is one. */
 static bool copy_segment(struct kl_backup *old, struct kl_backup *new, uint32_t from) {
     struct kl_err err;
     char path[KL_BACKUP_FILE_PATH_BYTES], magic[4] = "";
@@ -69,7 +70,7 @@ static bool copy_segment(struct kl_backup *old, struct kl_backup *new, uint32_t 
     return segment;
 }
 
-/* The backup once more, with other records; its checksums are right. */
+/* Copies a backup, passing each record through `edit`. The copy has valid checksums. */
 static void copy_edited(const char *from, const char *to, edit_record *edit, void *ctx) {
     struct kl_err err;
     struct kl_backup *old, *new;
@@ -97,7 +98,8 @@ static void copy_edited(const char *from, const char *to, edit_record *edit, voi
     kl_backup_close(new);
 }
 
-/* Its names are shown on somebody's terminal. */
+/* Checks that verification does not print control characters from a backup's metadata, because the output goes to a
+ * terminal. */
 static void a_backup_steers_no_terminal(void **state) {
     struct kl_err err;
     struct kl_backup *b;
@@ -129,6 +131,7 @@ static void set_seq(void *ctx, struct kl_slice record, struct kl_backup_out *out
     put_record(out, record);
 }
 
+/* Checks that verification and RESTORE reject a row whose _seq is out of range, and that the table remains writable. */
 static void a_seq_beyond_the_range_is_damage(void **state) {
     static const int64_t impossible[] = {INT64_MAX, INT64_MAX - (1ll << 40), 0, -1};
     char good[400], bad[424], sql[600];
@@ -160,12 +163,13 @@ static void a_seq_beyond_the_range_is_damage(void **state) {
     assert_string_equal(a.text, "2\n");
 }
 
-/* ---- schedules that no CREATE BACKUP SCHEDULE takes ---- */
+/* ---- schedules that CREATE BACKUP SCHEDULE would reject ---- */
 
 struct schedule_edit {
-    size_t name, place; /* their lengths */
+    size_t name, place; /* lengths of the schedule's name and location */
 };
 
+/* Copies a record, and after each namespace record adds a backup schedule with the lengths given in `ctx`. */
 static void add_schedule(void *ctx, struct kl_slice record, struct kl_backup_out *out) {
     const struct schedule_edit *e = ctx;
     struct kl_buf made = {0};
@@ -185,6 +189,7 @@ static void add_schedule(void *ctx, struct kl_slice record, struct kl_backup_out
     free(place);
 }
 
+/* Checks that RESTORE fails if a schedule's name or location is too long. */
 static void a_schedule_that_cannot_be_is_damage(void **state) {
     static const struct schedule_edit impossible[] = {{100, 10}, {8, 2 << 20}};
     char good[400], bad[400], sql[600];
@@ -202,7 +207,7 @@ static void a_schedule_that_cannot_be_is_damage(void **state) {
     kl_dir_remove(bad);
 }
 
-/* ---- anything else ---- */
+/* ---- random corruption ---- */
 
 #define ROUNDS 30
 
@@ -211,7 +216,8 @@ static uint64_t pick(uint64_t *state, uint64_t below) {
     return (*state >> 33) % below;
 }
 
-#define HEAD_BYTES 10 /* of most records: without them nothing is looked at further */
+/* the first bytes of a record stay intact, because most records would otherwise be rejected before they are parsed */
+#define HEAD_BYTES 10
 
 static void damage_record(void *ctx, struct kl_slice record, struct kl_buf *made) {
     uint64_t *state = ctx;
@@ -223,7 +229,7 @@ static void damage_record(void *ctx, struct kl_slice record, struct kl_buf *made
     made->len -= pick(state, 8) == 0 && made->len > HEAD_BYTES ? pick(state, made->len - HEAD_BYTES) : 0;
 }
 
-/* One record in some dozens. */
+/* Copies a record, corrupting it with a probability of 1 in 40. */
 static void damage_some(void *ctx, struct kl_slice record, struct kl_backup_out *out) {
     struct kl_buf made = {0};
     if (record.len > 0 && pick(ctx, 40) == 0) {
@@ -249,7 +255,8 @@ static const char *const reads_after[] = {"SELECT * FROM f.s", "SELECT count(*) 
     "UPDATE f.s SET body = 'x' WHERE id < 9", "DELETE FROM f.u WHERE TRUE", "SELECT * FROM system.schemas",
     "SELECT * FROM system.topics", "SELECT * FROM system.backup_schedules"};
 
-/* Whether the restore takes them or not, the server answers afterwards. */
+/* Restores backups with randomly corrupted records, and checks that the server keeps serving statements whether or not
+ * the restore succeeds. */
 static void damaged_records_stop_nobody(void **state) {
     char good[400], bad[400], sql[600];
     unsigned restored = 0;
@@ -273,7 +280,8 @@ static void damaged_records_stop_nobody(void **state) {
             h_exec(&h, "root", KL_ROLE_SYSTEM, reads_after[k], &a);
         }
     }
-    assert_in_range(restored, 1, UINT64_MAX); /* else nothing was read of what they hold */
+    /* at least one restore must succeed, or no corrupt data would have been queried */
+    assert_in_range(restored, 1, UINT64_MAX);
     snprintf(sql, sizeof(sql), "RESTORE DATABASE f FROM '%s'", good);
     assert_memory_equal(outcome(sql), "completed", 9);
     root("SELECT count(*) FROM f.s");

@@ -1,5 +1,6 @@
-/* Rows by key: whatever the cache gives is what was put last, under the stamp of the moment; nothing while a commit is
- * under way; never more memory than allowed. Keys whose hashes are equal are told apart. */
+/* Tests the row cache against a model. A lookup may return only the row that was stored last, and only if it was stored
+ * under the current stamp. It returns nothing while a commit is in progress. The cache must stay within its memory
+ * limit and distinguish keys with equal hashes. */
 #include "../seed.h"
 #include <setjmp.h>
 #include <stdarg.h>
@@ -19,8 +20,8 @@
 #define UNDER_WAY (1ull << 40)
 
 struct known {
-    uint64_t stamp;  /* of the moment */
-    uint64_t put_at; /* stamp that the row was put with; 0: never */
+    uint64_t stamp;  /* current stamp of the key */
+    uint64_t put_at; /* stamp with which the row was stored, or 0 if it was never stored */
     unsigned len;
     unsigned char fill;
 };
@@ -45,14 +46,15 @@ static void put(struct kl__row_cache *c, struct known *k, uint64_t hash, struct 
     unsigned char fill = (unsigned char)below(256);
     memset(row, fill, len);
     kl__row_cache_put(c, hash, key, k->stamp + (moving ? UNDER_WAY : 0), (int64_t)k->stamp, kl_slice(row, len));
-    if (!moving && len + key.len <= KL_MIN(budget, 4096)) { /* larger rows are not kept, and leave what is there */
+    if (!moving && len + key.len <= KL_MIN(budget, 4096)) {
+        /* a larger row is not cached, and the existing entry stays */
         k->put_at = k->stamp;
         k->len = len;
         k->fill = fill;
     }
 }
 
-/* True: found. */
+/* Looks up a key and checks any cached row against the model. Returns whether the row was cached. */
 static bool check(struct kl__row_cache *c, const struct known *k, uint64_t hash, struct kl_slice key) {
     struct kl_slice row;
     int64_t seq;
@@ -69,6 +71,8 @@ static bool check(struct kl__row_cache *c, const struct known *k, uint64_t hash,
     return true;
 }
 
+/* Runs random operations on a cache of `max_bytes` and returns the number of hits. If `hashes` is nonzero, the keys
+ * share that many distinct hash values. */
 static size_t run(size_t max_bytes, unsigned hashes) {
     struct known known[KEYS] = {0};
     struct kl__row_cache *c = kl__row_cache_new(max_bytes);

@@ -1,5 +1,6 @@
-/* Segments that a scan may leave out: never one with a row that passes the filter, whatever the types, also when the
- * table was altered since; and those that are told by their statistics alone. */
+/* Tests segment pruning by column statistics. A scan must never skip a segment with a row that passes the filter,
+ * whatever the types and even if the table was altered later. It should skip a segment whose statistics rule out a
+ * match. */
 #include "../cold/helper.h"
 
 #include "cold/internal.h"
@@ -14,7 +15,8 @@ struct asked {
 
 static const struct kl_session session = {.user = KL_S("u"), .role = KL_ROLE_DBA, .ns = KL_S("default")};
 
-/* false: not native, or no condition. */
+/* Binds a query with the WHERE condition and evaluates its filter ranges. Returns false if the condition is invalid or
+ * the native executor cannot run the query. */
 static bool ask(struct asked *a, const char *condition) {
     struct kl_err err;
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
@@ -49,7 +51,7 @@ static bool matters(const struct asked *a, const struct kl_segment *s) {
     return kl__segment_matters(&p, s);
 }
 
-/* The record of a segment with these rows, as far as the decision looks at it. */
+/* Returns a segment record for the rows, with only the fields that pruning uses. */
 static struct kl_segment segment_of(struct rows *r) {
     const struct kl_table *t = r->table;
     struct kl_segment_col *cols = KL_ARENA_ARRAY(&r->arena, struct kl_segment_col, t->n_cols);
@@ -78,7 +80,7 @@ static bool passes(struct asked *a, const struct rows *r, size_t i, struct kl_bu
     return kl_expr_test_row(s->filter, &a->ev, &pass, &world.err) == KL_OK && pass;
 }
 
-/* ---- what is known of two rows ---- */
+/* ---- a segment with two known rows ---- */
 
 static void set(struct rows *r, const char *name, const char *first, const char *second) {
     const char *const texts[] = {first, second};
@@ -92,6 +94,7 @@ static void set(struct rows *r, const char *name, const char *first, const char 
     }
 }
 
+/* Checks, for a list of conditions, whether a segment with known minimum and maximum values is skipped or scanned. */
 static void statistics_tell(void **state) {
     static const char *const left_out[] = {"i4 > 20", "i4 >= 21", "i4 < 10", "20 < i4", "i4 = 9",
         "i4 BETWEEN 21 AND 30", "i4 BETWEEN 15 AND 5 AND i4 < 3", "i4 IN (1, 21, NULL)", "i4 = NULL", "i4 > NULL",
@@ -139,7 +142,8 @@ static struct kl_type other_type(struct kl_type t) {
                                                                                   : t;
 }
 
-/* A value of some row, perhaps in another type, or any. */
+/* Appends an SQL literal for the column: either a random value or the value of a random row, sometimes in a related
+ * type. */
 static void put_value(const struct rows *r, size_t col, struct kl_arena *a, struct kl_buf *out) {
     struct kl_type type = r->table->cols[col].type;
     struct kl_val v = r->rows[seeded_below(r->n)].vals[col], cast;
@@ -151,6 +155,7 @@ static void put_value(const struct rows *r, size_t col, struct kl_arena *a, stru
     kl_val_to_sql(&v, out);
 }
 
+/* Appends a random condition on a random column: IS [NOT] NULL, BETWEEN, IN or a comparison. */
 static void put_condition(const struct rows *r, struct kl_arena *a, struct kl_buf *out) {
     static const char *const ops[] = {"=", "<", "<=", ">", ">="};
     size_t col = seeded_below(r->table->n_cols);
@@ -183,7 +188,7 @@ static void put_condition(const struct rows *r, struct kl_arena *a, struct kl_bu
     }
 }
 
-/* Another version of the table; the rows are of the old one. */
+/* Adds, retypes or drops a column. The test keeps generating rows in the original schema version. */
 static void alter_something(unsigned round) {
     char name[16];
     snprintf(name, sizeof(name), "x%u", round);
@@ -194,6 +199,7 @@ static void alter_something(unsigned round) {
     (void)alter("default", "t", round % 3 == 0 ? &add : round % 3 == 1 ? &type : &drop, NULL);
 }
 
+/* Checks with random rows and conditions that no row of a skipped segment passes the filter. */
 static void no_row_is_missed(void **state) {
     size_t asked = 0, left_out = 0;
     struct kl_buf bytes = {0}, text = {0};

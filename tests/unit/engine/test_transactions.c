@@ -1,7 +1,7 @@
-/* Random transactions of several clients at once, short ones on the writers and long ones beside them, over a SHARED
- * table with a unique index and a USER table, while rows are archived. Each also inserts its number into one table,
- * whose _seq tells in which order they were committed: run one after the other in that order, a model must give every
- * answer that they gave, and the rows that are there in the end.
+/* Tests serializability. Several clients run random transactions concurrently on a SHARED table with a unique index and
+ * on a USER table, while rows are being archived. Short transactions run on the writer threads, and long ones run
+ * optimistically. Each transaction also inserts its number into a log table, whose _seq gives the commit order. A model
+ * that runs the transactions serially in that order must produce the same results and the same final rows.
  *
  * KL_IT_SCALE multiplies the number of transactions, and KL_IT_SEED determines their statements. */
 #include "../seed.h"
@@ -15,8 +15,8 @@
 
 #define KEYS 7
 #define CLIENTS 6
-#define MOST 4       /* statements of a transaction */
-#define PARTITIONS 3 /* a SHARED table, and a USER table of two users */
+#define MOST 4       /* maximum number of statements in a transaction */
+#define PARTITIONS 3 /* one for the SHARED table, and one for each of the two users of the USER table */
 
 static const char *const users[] = {"ann", "bob"};
 static struct harness H;
@@ -26,7 +26,7 @@ static uint64_t seed;
 
 struct row {
     bool there;
-    int u; /* unique in the SHARED table; -1: NULL */
+    int u; /* value of column u, which is unique in the SHARED table; -1 means NULL */
     long v;
 };
 struct state {
@@ -37,14 +37,14 @@ enum kind { INSERT, NOTHING, UPSERT, UPDATE, DELETE, GET, ALL, SUM, COPY, KINDS 
 struct statement {
     enum kind kind;
     int part, key, u, v;
-    int from; /* COPY: the partition of another row, whose key is u */
+    int from; /* for COPY, the partition of the source row, whose key is in `u` */
 };
 struct txn {
     struct txn *next;
     int n;
     bool committed;
     struct statement all[MOST];
-    char answer[1024]; /* without the lines of BEGIN and COMMIT */
+    char answer[1024]; /* results of the statements in `all`, without the lines for BEGIN and COMMIT */
 };
 
 static int count_changed(struct row *rows, int odd) {
@@ -68,7 +68,8 @@ static bool is_taken(const struct state *s, int part, int u) {
 }
 
 static int put(struct state *s, const struct statement *x, struct row as) {
-    assert_false(s->rows[x->part][x->key].there || is_taken(s, x->part, as.u)); /* else it would have failed */
+    /* a duplicate would have failed the real transaction */
+    assert_false(s->rows[x->part][x->key].there || is_taken(s, x->part, as.u));
     s->rows[x->part][x->key] = as;
     return 1;
 }
@@ -81,6 +82,7 @@ static void put_unique(int u, struct kl_buf *out) {
     }
 }
 
+/* Applies a statement to the model, and appends the result that the server must have returned to `out`. */
 static void run_in_model(struct state *s, const struct statement *x, struct kl_buf *out) {
     struct row *rows = s->rows[x->part], *r = &rows[x->key], old = *r;
     long sum = 0;
@@ -131,10 +133,11 @@ static void run_in_model(struct state *s, const struct statement *x, struct kl_b
         n);
 }
 
-/* ---- the same in SQL ---- */
+/* ---- statements as SQL ---- */
 
 static const char *table_of(int part) { return part == 0 ? "m.pool" : "m.own"; }
 
+/* Appends the SQL text of a statement, followed by a semicolon. */
 static void put_statement(const struct statement *x, struct kl_buf *sql) {
     const char *t = table_of(x->part);
     switch (x->kind) {
@@ -165,7 +168,7 @@ static void put_statement(const struct statement *x, struct kl_buf *sql) {
     case SUM:
         kl_buf_printf(sql, "SELECT count(*), coalesce(sum(v), 0) FROM %s; ", t);
         return;
-    default: /* a query inside makes the transaction go the long way */
+    default: /* the subquery forces optimistic execution of the transaction */
         kl_buf_printf(
             sql, "INSERT INTO %s SELECT %d, NULL, v + 1 FROM %s WHERE id = %d; ", t, x->key, table_of(x->from), x->u);
     }
@@ -175,11 +178,11 @@ static void put_statement(const struct statement *x, struct kl_buf *sql) {
 
 struct client {
     pthread_t thread;
-    int number; /* odd ones are bob */
+    int number; /* index of the client; even clients run as ann and odd ones as bob */
     int n;
     uint64_t random;
     struct txn *txns;
-    size_t lost; /* of 40001 */
+    size_t lost; /* number of transactions that failed with a conflict (SQLSTATE 40001) */
 };
 
 static int below(struct client *c, int n) {
@@ -189,6 +192,7 @@ static int below(struct client *c, int n) {
     return (int)((z ^ (z >> 31)) % (uint64_t)n);
 }
 
+/* Returns a random statement on the SHARED table or on the partition of the client's user. */
 static struct statement random_statement(struct client *c) {
     struct statement x = {.kind = (enum kind)below(c, KINDS),
         .part = below(c, 2) * (1 + c->number % 2),
@@ -196,7 +200,7 @@ static struct statement random_statement(struct client *c) {
         .u = below(c, KEYS + 3) - 3,
         .v = below(c, 50)};
     x.u = KL_MAX(x.u, -1);
-    if (x.kind == ALL && below(c, 2)) { /* it changes much at once */
+    if (x.kind == ALL && below(c, 2)) { /* ALL changes many rows, so it is made less frequent */
         x.kind = GET;
     }
     if (x.kind == COPY) {
@@ -206,16 +210,18 @@ static struct statement random_statement(struct client *c) {
     return x;
 }
 
-/* Without the lines of BEGIN, of the log and of COMMIT. */
+/* Saves the results of a transaction, without the lines for BEGIN, the insert into the log table and COMMIT. */
 static void keep_answer(struct txn *t, const char *text) {
     const char *from = strchr(text, '\n') + 1, *end = strstr(text, "Transaction committed");
     assert_non_null(end);
-    do { /* to the beginning of the line before */
+    do { /* move back to the start of the previous line */
         end--;
     } while (end > from && end[-1] != '\n');
     snprintf(t->answer, sizeof(t->answer), "%.*s", (int)(end - from), from);
 }
 
+/* Runs a random transaction and records it in the client's list. Only conflicts and constraint violations may fail
+ * it. */
 static void run_transaction(struct client *c, struct answer *a, int number) {
     struct txn *t = kl_xcalloc(1, sizeof(*t));
     struct kl_buf sql = {0};
@@ -255,7 +261,7 @@ static void *run_client(void *arg) {
     return NULL;
 }
 
-/* ---- the check ---- */
+/* ---- comparison with the model ---- */
 
 static void must(const char *user, const char *sql, struct answer *a) {
     h_exec(&H, user, KL_ROLE_SYSTEM, sql, a);
@@ -276,6 +282,7 @@ static void check_answers(struct state *s, const struct txn *t, int number) {
     kl_buf_deinit(&want);
 }
 
+/* Checks that the rows of a partition, and the unique index of the SHARED table, match the model. */
 static void check_rows(const struct state *s, int part, struct answer *a) {
     const char *user = users[part == 2];
     char sql[200];
@@ -287,7 +294,7 @@ static void check_rows(const struct state *s, int part, struct answer *a) {
             put_unique(r->u, &want);
             kl_buf_printf(&want, "|%ld\n", r->v);
         }
-        snprintf(sql, sizeof(sql), "SELECT count(*) FROM m.pool WHERE u = %d", k); /* by the index */
+        snprintf(sql, sizeof(sql), "SELECT count(*) FROM m.pool WHERE u = %d", k); /* reads through the unique index */
         must(user, sql, a);
         assert_int_equal(a->text[0] - '0', is_taken(s, 0, k));
     }
@@ -298,7 +305,8 @@ static void check_rows(const struct state *s, int part, struct answer *a) {
     kl_buf_deinit(&want);
 }
 
-/* Transactions by their number, in the order in which the log has them. */
+/* Replays the committed transactions in the model in the order of the log table, and checks their results and the final
+ * rows. Returns the number of committed transactions. */
 static size_t check_all(struct client *clients, int n, struct answer *a) {
     struct txn **by_number = kl_xcalloc((size_t)n * CLIENTS, sizeof(*by_number));
     struct state s = {0};
@@ -311,7 +319,7 @@ static size_t check_all(struct client *clients, int n, struct answer *a) {
         }
     }
     char sql[200];
-    for (int64_t last = 0; found < committed;) { /* as many rows as an answer holds */
+    for (int64_t last = 0; found < committed;) { /* read the log table in pages that fit in the result buffer */
         snprintf(
             sql, sizeof(sql), "SELECT id, _seq FROM m.log WHERE _seq > %lld ORDER BY _seq LIMIT 1000", (long long)last);
         must("root", sql, a);
@@ -331,6 +339,8 @@ static size_t check_all(struct client *clients, int n, struct answer *a) {
     return committed;
 }
 
+/* Starts an engine, runs about `n_txns` transactions (before scaling) from concurrent clients, and checks them against
+ * the model. */
 static void run_with(unsigned writers, size_t bulk_ops, int most) {
     struct kl_err err;
     struct client clients[CLIENTS];
@@ -373,7 +383,7 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
 
 static void one_writer(void **state) { run_with(1, 0, 600); }
 static void four_writers(void **state) { run_with(4, 0, 600); }
-/* What runs beside the writers is committed by way of files, though it is small. */
+/* Lowers the bulk threshold so that even small optimistic transactions are committed through files. */
 static void by_files(void **state) { run_with(4, 2, 300); }
 
 int main(void) {

@@ -1,5 +1,5 @@
-/* A transaction in its workspace, step by step, and what others do between the steps: what makes it fail, what does
- * not, and how it goes on over a newer snapshot. test_transactions.c has random ones. */
+/* Runs a transaction in its workspace step by step, with concurrent writes between the steps. Tests which writes
+ * conflict with it and how it continues on a newer snapshot. Random transactions are tested in test_transactions.c. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -19,7 +19,7 @@
 
 static struct harness H;
 static struct answer A;
-static _Atomic int64_t ahead_us, ahead_ns; /* of the wall's clock, of the other one */
+static _Atomic int64_t ahead_us, ahead_ns; /* offsets of the fake wall clock and of the fake monotonic clock */
 
 static int64_t wall_us(void *ctx) {
     struct timespec t;
@@ -33,7 +33,7 @@ static int64_t mono_ns(void *ctx) {
     return (int64_t)t.tv_sec * 1000000000 + t.tv_nsec + ahead_ns;
 }
 
-/* Others: statements of their own. */
+/* Runs statements as another client, outside the transaction under test, and returns their result. */
 static const char *sql(const char *text) {
     h_exec(&H, "root", KL_ROLE_SYSTEM, text, &A);
     if (A.rc != KL_OK) {
@@ -50,14 +50,14 @@ static void flush(void) {
     WAIT_FOR(strcmp(sql(look), "completed\n") == 0);
 }
 
-/* ---- the transaction ---- */
+/* ---- the transaction under test ---- */
 
 static struct kl__workspace *ws;
 static struct kl_err err;
 
 static void begin(void) { assert_int_equal(kl__workspace_begin(ws, &err), KL_OK); }
 
-/* An INSERT, UPDATE or DELETE inside; returns how many rows it changed. */
+/* Runs an INSERT, UPDATE or DELETE in the transaction, and returns the number of affected rows. */
 static uint64_t run(const char *text) {
     struct kl_arena arena;
     struct kl_bound bound;
@@ -93,7 +93,8 @@ static enum kl_rc apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shar
     return kl__workspace_commit(ws, w, &c->err);
 }
 
-/* pool: looks there first. */
+/* Commits the transaction on the writer thread and returns the result. If `pool` is set, first validates it as the
+ * query pool would. */
 static enum kl_rc commit(bool pool) {
     struct kl__awaited a;
     struct kl_cat *cat = kl_catalog_acquire(H.catalog);
@@ -106,7 +107,9 @@ static enum kl_rc commit(bool pool) {
     return kl__awaited_end(&a, kl__cmd_post(&a.cmd), &err);
 }
 
-/* `text` inside, then `others`, then the commit: expect, or the code of both ways to look. */
+/* Runs `text` in the transaction, then `others` as another client, optionally flushes the table, and commits. Checks
+ * that the commit returns `expect`, both when the query pool validates the concurrent write and when only the writer
+ * thread does. */
 static void meet(const char *text, const char *others, bool flushes, enum kl_rc expect) {
     for (int pool = 0; pool < 2; pool++) {
         sql("DELETE FROM w.t WHERE TRUE; INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0), (3, 30, 0)");
@@ -114,7 +117,7 @@ static void meet(const char *text, const char *others, bool flushes, enum kl_rc 
         ws = kl__workspace_new(H.engine, NULL);
         begin();
         assert_int_equal(run(text), 1);
-        if (!pool) { /* before the others: then only the writer can notice */
+        if (!pool) { /* validate before the concurrent write, so that only the writer thread can detect it */
             kl__workspace_pause(ws);
             assert_int_equal(kl__workspace_prepare(ws, &err), KL_OK);
         }
@@ -136,7 +139,8 @@ static void what_conflicts(void **state) {
     meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
     meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = 1 WHERE id = 1; UPDATE w.t SET v = 2 WHERE id = 1",
         false, KL_E_CONFLICT);
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "DELETE FROM w.t WHERE id = 1", false, KL_E_CONFLICT); /* unseen */
+    /* the row is gone, so no newer version reveals the write */
+    meet("UPDATE t SET v = v + 1 WHERE id = 1", "DELETE FROM w.t WHERE id = 1", false, KL_E_CONFLICT);
     meet("DELETE FROM t WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
     meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", false, KL_E_CONFLICT);
     meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (5, 50, 0)", false, KL_OK);
@@ -152,14 +156,14 @@ static void unique_values_conflict(void **state) {
     assert_string_equal(sql("SELECT id FROM w.t WHERE u = 40"), "2\n");
 }
 
-/* What is new may have been moved away before anybody looks. */
+/* Checks that a conflicting row is detected even if it was archived before validation. */
 static void flushes_meanwhile(void **state) {
     meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 5 WHERE id = 1", true, KL_E_CONFLICT);
     meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", true, KL_E_CONFLICT);
     assert_string_equal(sql("SELECT id, v FROM w.t ORDER BY id"), "1|0\n2|0\n3|0\n4|0\n");
 }
 
-/* A replaced version that is archived before the commit must not come back. */
+/* Checks that a row version that the transaction replaced does not reappear if it is archived before the commit. */
 static void archived_meanwhile(void **state) {
     sql("INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0)");
     ws = kl__workspace_new(H.engine, NULL);
@@ -175,7 +179,7 @@ static void archived_meanwhile(void **state) {
     assert_string_equal(sql("SELECT id, v FROM w.t ORDER BY id"), "1|2\n");
 }
 
-/* Tombstones that are gone cannot tell of a deletion. */
+/* Checks that a concurrent deletion causes a conflict even after its tombstone has been swept. */
 static void swept_meanwhile(void **state) {
     static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
     kl_clock_set_ops(&ops);
@@ -194,7 +198,8 @@ static void swept_meanwhile(void **state) {
     kl_clock_set_ops(NULL);
 }
 
-/* Between its statements a transaction holds no snapshot, and sees what others have done before each. */
+/* Checks that a transaction holds no snapshot between statements, and that each statement sees the commits made before
+ * it. */
 static void goes_on_over_newer_snapshots(void **state) {
     sql("INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0), (3, 30, 0)");
     ws = kl__workspace_new(H.engine, NULL);
@@ -208,7 +213,7 @@ static void goes_on_over_newer_snapshots(void **state) {
     assert_int_equal(run("UPDATE t SET v = v + 1 WHERE v = 7"), 2);
     assert_int_equal(run("UPDATE t SET v = v + 1 WHERE v = 1"), 1);
     kl__workspace_pause(ws);
-    flush(); /* the versions that it has replaced are archived */
+    flush(); /* archives the row versions that the transaction has replaced */
     begin();
     assert_int_equal(run("UPDATE t SET v = v + 1 WHERE TRUE"), 4);
     assert_int_equal(commit(true), KL_OK);
@@ -234,7 +239,7 @@ static void a_table_that_changes(void **state) {
     kl__workspace_free(ws);
 }
 
-/* Clients that begin a transaction and vanish. */
+/* Checks that the memory of transactions that their clients have abandoned is freed after a timeout. */
 static void forgotten_ones_give_their_memory_back(void **state) {
     enum { CLIENTS = 5000 };
     static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
@@ -254,10 +259,11 @@ static void forgotten_ones_give_their_memory_back(void **state) {
         kl__open_give_back(t);
     }
     size_t held = mallinfo2().uordblks - before;
-    bool counts = held > 0; /* a sanitizer's malloc does not tell */
+    bool counts = held > 0; /* under a sanitizer, malloc reports no statistics */
     assert_true(!counts || held > CLIENTS * (size_t)4000);
     kl__open_sweep(H.engine);
-    assert_int_equal(kl__open_take(H.engine, kl_slice_str(t->id), kl_slice_str(user), &t, &err), KL_OK); /* not yet */
+    /* the transaction has not timed out yet */
+    assert_int_equal(kl__open_take(H.engine, kl_slice_str(t->id), kl_slice_str(user), &t, &err), KL_OK);
     kl__open_give_back(t);
     ahead_ns += (int64_t)301 * 1000000000;
     kl__open_sweep(H.engine);
@@ -283,7 +289,8 @@ static void says_that_memory_is_short(void **state) {
     assert_non_null(strstr(A.err, "changes more than there is memory for"));
 }
 
-/* Who has led meanwhile may have given the ids of its new tables to others. */
+/* Checks that a transaction with DDL fails after a leadership change, because another leader may have assigned its new
+ * object IDs in the meantime. */
 static void definitions_end_with_the_lead(void **state) {
     struct kl_catalog *own;
     struct kl_batch *batch;
@@ -292,12 +299,13 @@ static void definitions_end_with_the_lead(void **state) {
     assert_int_equal(kl__workspace_define(ws, &own, &batch, &err), KL_OK);
     assert_int_equal(kl_cat_create_namespace(own, KL_S("x"), 5, &err), KL_OK);
     kl__workspace_defined(ws, true);
-    H.engine->first_id++; /* as when it leads again */
+    H.engine->first_id++; /* simulates regaining leadership */
     assert_int_equal(commit(true), KL_E_CONFLICT);
     kl__workspace_free(ws);
 }
 
-/* Its COMMIT has been answered, so an index is not dropped for what can pass. */
+/* Checks that an index whose build fails with a transient error is built later instead of being dropped, because its
+ * COMMIT has already succeeded. */
 static void an_index_is_filled_later(void **state) {
     sql("INSERT INTO w.t VALUES (1, 1, 1), (2, 2, 2)");
     H.keep_transaction = true;
@@ -312,7 +320,8 @@ static void an_index_is_filled_later(void **state) {
                  "ready\nready\n") == 0);
 }
 
-/* A server that has lost the lead does not know yet what its last commit has named. */
+/* Checks that a follower deletes no garbage files. A server that has lost leadership does not know yet whether its last
+ * commit references them. */
 static void who_follows_removes_no_file(void **state) {
     kl_autofree char *path = kl_xprintf("%s/unnamed", H.storage_dir);
     struct kl_batch *b = kl_batch_new(H.store);

@@ -1,4 +1,5 @@
-/* References, stored names, types, records, links and staged content. */
+/* Tests the building blocks of FILE columns: references, stored names, media type detection, records, signed links and
+ * staged uploads. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -13,6 +14,7 @@ static void is(struct kl_slice got, const char *want) {
     }
 }
 
+/* Checks parsing the file ID from valid and invalid JSON references, and writing a reference. */
 static void references(void **state) {
     static const char *const good[] = {"{\"id\":\"42\"}", " {\"name\":\"a\",\"id\" : 42 }"};
     static const char *const bad[] = {"42", "\"42\"", "[]", "{}", "{\"id\":\"\"}", "{\"id\":\"-42\"}",
@@ -36,6 +38,7 @@ static void references(void **state) {
     kl_buf_deinit(&out);
 }
 
+/* Checks that uploaded file names are sanitized into stored names, from which the file ID can be parsed again. */
 static void stored_names(void **state) {
     static const char *const cases[][2] = {{"Cat Photo.png", "7-cat-photo.png"}, {"Übung__1 .JPEG", "7-bung-1.jpeg"},
         {"../../etc/passwd", "7-passwd.bin"}, {"C:\\a\\b.txt", "7-b.txt"}, {".png", "7.png"}, {"", "7.bin"},
@@ -56,6 +59,7 @@ static void stored_names(void **state) {
     kl_buf_deinit(&out);
 }
 
+/* Checks the media type that is chosen from a file's first bytes, the type that the client claims and the file name. */
 static void types(void **state) {
     static const struct {
         struct kl_slice head;
@@ -89,6 +93,8 @@ static void types(void **state) {
     }
 }
 
+/* Checks that a file record and a usage key survive a round trip, and that a truncated record is reported as
+ * corrupt. */
 static void records(void **state) {
     const struct kl_scope scope = {.shard = 2, .kind = KL_SCOPE_USER, .user = KL_S("ann")};
     struct kl_file f = {.id = 42,
@@ -120,6 +126,7 @@ static void records(void **state) {
     kl_buf_deinit(&record);
 }
 
+/* Checks that a link's signature covers the user, file and expiry time, and stays valid for one key rotation. */
 static void links(void **state) {
     static const uint8_t key[KL_FILE_KEY_BYTES] = {1}, next[KL_FILE_KEY_BYTES] = {2};
     const struct kl_file f = {.id = 7, .name = KL_S("a.txt")};
@@ -142,6 +149,7 @@ static void links(void **state) {
     kl_buf_deinit(&out);
 }
 
+/* Checks that a staged upload sanitizes its name and enforces the size limit and the allowed media types. */
 static void staged(void **state) {
     static const char *const images[] = {"image/*", "text/csv"};
     struct kl_file_rules rules = {.max_bytes = 10, .staging_dir = KL_TEST_TMP};

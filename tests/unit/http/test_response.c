@@ -1,4 +1,5 @@
-/* The response parser: every framing, cut at every byte; limits; what must be refused. */
+/* Tests the HTTP response parser: every kind of framing with the input split at every byte, size limits and malformed
+ * responses. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -20,7 +21,8 @@ static enum kl_rc feed_in(struct kl_http *h, struct kl_slice text, size_t piece,
     return KL_OK;
 }
 
-/* The same outcome in pieces of 1, 2, 3 … bytes, and in two pieces cut at every place. */
+/* Checks that a response parses to the expected result when it is fed in pieces of every size, and in two pieces split
+ * at every position. `to_end` means that EOF ends the body, and `after` is the input that must remain unconsumed. */
 static void check(const char *text, const char *body, int status, bool keep, bool to_end, const char *after) {
     struct kl_slice whole = kl_slice_str(text);
     for (size_t piece = 1; piece <= whole.len * 2; piece++) {
@@ -51,6 +53,7 @@ static void check(const char *text, const char *body, int status, bool keep, boo
     }
 }
 
+/* Checks bodies framed by Content-Length, chunked encoding or EOF, as well as keep-alive and 1xx responses. */
 static void framings(void **state) {
     check("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", "hello", 200, true, false, "");
     check("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhelloHTTP", "hello", 200, true, false, "HTTP");
@@ -70,6 +73,7 @@ static void framings(void **state) {
         "0123456789", 200, true, false, "");
 }
 
+/* Checks that parsing `text` fails with `rc` and an error message, for several piece sizes. */
 static void refuse(const char *text, enum kl_rc rc) {
     struct kl_slice whole = kl_slice_str(text);
     for (size_t piece = 1; piece <= whole.len; piece += piece < 8 ? 1 : 40) {
@@ -89,6 +93,7 @@ static void refuse(const char *text, enum kl_rc rc) {
     }
 }
 
+/* Checks that malformed, oversized and truncated responses are rejected. */
 static void refusals(void **state) {
     refuse("SSH-2.0-OpenSSH_9.2\r\n\r\n", KL_E_CORRUPT);
     refuse("HTTP/2.0 200 OK\r\n\r\n", KL_E_CORRUPT);
@@ -154,6 +159,7 @@ static void a_long_trailer_is_refused(void **state) {
     kl_http_deinit(&h);
 }
 
+/* Feeds random sequences of response fragments and noise, and checks that the parser stays within its bounds. */
 static void random_bytes_never_crash(void **state) {
     static const char *const parts[] = {"HTTP/1.1 200 OK\r\n", "Content-Length: 3\r\n",
         "Transfer-Encoding: chunked\r\n", "\r\n", "3\r\n", "abc", "0\r\n", "\n", ":", "HTTP/1.1 100 C\r\n\r\n",

@@ -1,4 +1,4 @@
-/* Addresses of servers. */
+/* Tests parsing of server URLs. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -33,6 +33,7 @@ static void accepted(void **state) {
     check("127.0.0.1.evil.example", true, "127.0.0.1.evil.example", 443, "127.0.0.1.evil.example:443", false);
 }
 
+/* Checks that malformed URLs and overlong host names are rejected. */
 static void refused(void **state) {
     static const char *const bad[] = {"", "http://", "ftp://host", "http://host:0", "http://host:65536",
         "http://host:x", "http://host:", "http://host/path", "http://user:pw@host", "http://host?x=1", "http://ho st",

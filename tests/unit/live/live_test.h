@@ -1,5 +1,5 @@
-/* What the tests of live queries share: an engine with live queries on top, and connections whose
- * frames a test takes from any thread. */
+/* Shared fixture of the live query tests: an engine with live queries attached, and client connections whose frames a
+ * test can read from any thread. */
 #ifndef KL_TEST_LIVE_H
 #define KL_TEST_LIVE_H
 
@@ -19,6 +19,7 @@ struct world {
 };
 static struct world W;
 
+/* Starts the global engine `W` in a new directory, with live queries attached. Fails the test on error. */
 static inline void world_open(const char *name, unsigned writers, const struct kl_live_options *o) {
     struct kl_err err;
     kl_err_clear(&err);
@@ -33,6 +34,7 @@ static inline void world_open(const char *name, unsigned writers, const struct k
     kl_live_attach(W.live, W.h.engine);
 }
 
+/* Stops and frees the global engine `W`, and deletes its directory. */
 static inline void world_close(void) {
     kl_engine_stop(W.h.engine);
     kl_loop_stop(W.h.loop);
@@ -47,7 +49,7 @@ static inline void world_close(void) {
     kl_dir_remove(W.h.dir);
 }
 
-/* As a user; fails the test when the statement does. */
+/* Runs SQL as a user and returns the result text, which is valid until the next statement. Fails the test on error. */
 static inline const char *run_as(const char *user, enum kl_role role, const char *sql) {
     h_exec(&W.h, user, role, sql, &W.answer);
     if (W.answer.rc != KL_OK) {
@@ -55,9 +57,11 @@ static inline const char *run_as(const char *user, enum kl_role role, const char
     }
     return W.answer.text;
 }
+
+/* Runs SQL as root and returns the result text. Fails the test on error. */
 static inline const char *run(const char *sql) { return run_as("root", KL_ROLE_SYSTEM, sql); }
 
-/* Runs a query until its answer has the text. */
+/* Repeats a query until its result contains `part`, and returns that result. Fails the test after five seconds. */
 static inline const char *run_until(const char *sql, const char *part) {
     for (int64_t end = kl_clock_mono_ms() + 5000;;) {
         const char *text = run(sql);
@@ -71,7 +75,7 @@ static inline const char *run_until(const char *sql, const char *part) {
     }
 }
 
-/* ---- a function on the loop, waited for ---- */
+/* ---- running a function on the event loop ---- */
 struct on_loop {
     struct kl_task task;
     void (*fn)(void *arg);
@@ -80,6 +84,7 @@ struct on_loop {
     pthread_cond_t cond;
     bool done;
 };
+/* Task callback on the event loop: calls the function and wakes the waiting thread. */
 static void on_loop_run(struct kl_task *t) {
     struct on_loop *o = KL_CONTAINER_OF(t, struct on_loop, task);
     o->fn(o->arg);
@@ -88,6 +93,8 @@ static void on_loop_run(struct kl_task *t) {
     pthread_cond_signal(&o->cond);
     pthread_mutex_unlock(&o->lock);
 }
+
+/* Calls fn(arg) on the event loop and waits until it returns. */
 static inline void on_loop(void (*fn)(void *), void *arg) {
     struct on_loop o = {.task = {.run = on_loop_run}, .fn = fn, .arg = arg};
     pthread_mutex_init(&o.lock, NULL);
@@ -102,42 +109,54 @@ static inline void on_loop(void (*fn)(void *), void *arg) {
     pthread_cond_destroy(&o.cond);
 }
 
-/* ---- a connection ---- */
+/* ---- client connections ---- */
 struct conn {
     const char *user;
     enum kl_role role;
     struct kl_live_client *client;
-    unsigned wakes; /* loop */
-    /* arguments and result of the call on the loop */
+    unsigned wakes; /* number of calls of the ready callback; written on the event loop */
+    /* Arguments and result of the call that runs on the event loop. */
     const struct kl_live_subscribe *sub;
     struct kl_slice id;
     struct kl_frame *frame;
 };
+/* Counts a notification that the client has frames to send. */
 static void conn_ready(void *ctx) { ((struct conn *)ctx)->wakes++; }
+/* Creates the connection's live query client. Runs on the event loop. */
 static void conn_open_(void *arg) {
     struct conn *c = arg;
     struct kl_session s = {.user = kl_slice_str(c->user), .role = c->role, .ns = KL_S("default")};
     struct kl_live_client_ops ops = {c, conn_ready};
     c->client = kl_live_client_new(W.live, W.h.loop, &s, &ops);
 }
+
+/* Opens a connection for a user. The caller closes it with conn_close(). */
 static inline void conn_open(struct conn *c, const char *user, enum kl_role role) {
     *c = (struct conn){.user = user, .role = role};
     on_loop(conn_open_, c);
 }
+
+/* Closes the connection's live query client. Runs on the event loop. */
 static void conn_close_(void *arg) { kl_live_client_close(((struct conn *)arg)->client); }
+/* Closes a connection. */
 static inline void conn_close(struct conn *c) {
     on_loop(conn_close_, c);
     c->client = NULL;
 }
+
+/* Starts the subscription in `sub`. Runs on the event loop. */
 static void conn_sub_(void *arg) {
     struct conn *c = arg;
     kl_live_subscribe(c->client, c->sub);
 }
+
+/* Starts the subscription that `s` describes. The response arrives as a frame. */
 static inline void conn_sub(struct conn *c, const struct kl_live_subscribe *s) {
     c->sub = s;
     on_loop(conn_sub_, c);
 }
-/* from and last_rows: -1 not given; snapshot false: options were not given at all */
+/* Subscribes to a query. Pass -1 to omit `from` or `last_rows`. `snapshot` is false for a request that has no options
+ * at all. */
 static inline void subscribe(
     struct conn *c, const char *id, const char *sql, bool snapshot, int64_t from, int64_t last_rows, int64_t batch) {
     struct kl_live_subscribe s = {.id = kl_slice_str(id),
@@ -148,14 +167,20 @@ static inline void subscribe(
         .batch_size = batch};
     conn_sub(c, &s);
 }
+
+/* Ends the subscription in `id`. Runs on the event loop. */
 static void conn_unsub_(void *arg) {
     struct conn *c = arg;
     kl_live_unsubscribe(c->client, c->id);
 }
+
+/* Ends the subscription with the given ID. */
 static inline void unsubscribe(struct conn *c, const char *id) {
     c->id = kl_slice_str(id);
     on_loop(conn_unsub_, c);
 }
+
+/* Dequeues the next frame, if any, into `frame` and reports it as sent. Runs on the event loop. */
 static void conn_take_(void *arg) {
     struct conn *c = arg;
     c->frame = kl_live_client_take(c->client);
@@ -163,7 +188,7 @@ static void conn_take_(void *arg) {
         kl_live_client_sent(c->client, kl_frame_json(c->frame).len);
     }
 }
-/* The next frame, or NULL after timeout_ms. */
+/* Returns the next frame, or NULL if none arrives within timeout_ms. The caller releases the frame. */
 static inline struct kl_frame *take(struct conn *c, int timeout_ms) {
     for (int64_t end = kl_clock_mono_ms() + timeout_ms;;) {
         on_loop(conn_take_, c);
@@ -174,8 +199,8 @@ static inline struct kl_frame *take(struct conn *c, int timeout_ms) {
     }
 }
 
-/* The text with every _seq (a run of 15 digits or more) replaced by # and how many times larger
- * ones came: equal ones get equal letters. */
+/* Copies `json` to `out`, replacing each _seq value (a run of 15 or more digits) with "#a", "#b" and so on, in order of
+ * first appearance. Equal values get the same letter. */
 static inline void scrub(struct kl_slice json, char *out, size_t cap) {
     struct kl_slice seen[26];
     size_t n_seen = 0, n = 0;
@@ -205,6 +230,8 @@ static inline void scrub(struct kl_slice json, char *out, size_t cap) {
     out[n] = '\0';
 }
 
+/* Checks that the next frame arrives within five seconds and equals `want` after scrub() has replaced its _seq
+ * values. */
 static inline void expect(struct conn *c, const char *want) {
     char text[16384];
     struct kl_frame *f = take(c, 5000);
@@ -215,13 +242,15 @@ static inline void expect(struct conn *c, const char *want) {
     kl_frame_unref(f);
     assert_string_equal(text, want);
 }
+
+/* Fails the test if a frame arrives within 20 ms. */
 static inline void expect_nothing(struct conn *c) {
     struct kl_frame *f = take(c, 20);
     if (f != NULL) {
         fail_msg("unexpected: %.*s", KL_FMT(kl_frame_json(f)));
     }
 }
-/* Passes frames over until one contains the text. */
+/* Skips frames until one contains `part`. Fails the test if none does. */
 static inline void expect_with(struct conn *c, const char *part) {
     for (int i = 0; i < 1000; i++) {
         struct kl_frame *f = take(c, 5000);

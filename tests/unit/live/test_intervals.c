@@ -1,4 +1,5 @@
-/* Intervals against a list, the embedded hash table against an array, and numbers that stand for values. */
+/* Tests the interval index and the intrusive hash table against simple models, and the mapping of values to
+ * order-preserving integers. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,14 +16,14 @@ static uint32_t below(uint32_t n) { return (uint32_t)seeded_below(n); }
 
 /* ---- intervals ---- */
 
-#define N 6000 /* enough for several blocks */
+#define N 6000 /* enough intervals to fill several blocks */
 struct interval {
     uint64_t lo, hi;
     bool in;
     unsigned found;
 };
 static struct interval intervals[N];
-static char groups[N]; /* only their addresses count */
+static char groups[N]; /* placeholders whose addresses identify the intervals */
 
 static void found(void *ctx, void *f) {
     (void)ctx;
@@ -40,6 +41,7 @@ static void check_point(const struct kl_intervals *t, uint64_t at) {
     }
 }
 
+/* Adds and removes random intervals, and checks that a lookup finds exactly the intervals that contain the point. */
 static void intervals_that_contain_a_point(void **state) {
     (void)state;
     struct kl_intervals t = {0};
@@ -78,8 +80,9 @@ static void intervals_that_contain_a_point(void **state) {
     kl_intervals_deinit(&t);
 }
 
-/* ---- links ---- */
+/* ---- intrusive hash table ---- */
 
+/* Adds and removes random links, and checks that lookup and iteration find exactly the links that are in the table. */
 static void links(void **state) {
     (void)state;
     static struct kl_live__map_link all[500];
@@ -92,7 +95,7 @@ static void links(void **state) {
             kl_live__map_remove(&t, &all[i]);
             n--;
         } else if (step < 40000) {
-            all[i].hash = below(300); /* some are equal */
+            all[i].hash = below(300); /* the small range causes hash collisions */
             kl_live__map_add(&t, &all[i]);
             n++;
         } else {
@@ -115,8 +118,9 @@ static void links(void **state) {
     kl_live__map_deinit(&t);
 }
 
-/* ---- order ---- */
+/* ---- order-preserving integers ---- */
 
+/* Checks that kl_value_order never contradicts kl_val_cmp for doubles, strings, UUIDs, integers and decimals. */
 static void order_follows_comparison(void **state) {
     (void)state;
     static const double doubles[] = {-1e300, -2.5, -1e-300, -0.0, 0.0, 1e-300, 1, 2.5, 1e300};
@@ -138,7 +142,7 @@ static void order_follows_comparison(void **state) {
             assert_true(kl_value_order(&a) <= kl_value_order(&b));
         }
     }
-    /* not by where they lie in memory */
+    /* UUIDs are ordered by their bytes, not by their addresses */
     static const char uuids[] = "\x02...............\x01...............";
     a = kl_val_str(KL_T_UUID, kl_slice(uuids + 16, 16));
     b = kl_val_str(KL_T_UUID, kl_slice(uuids, 16));

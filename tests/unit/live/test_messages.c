@@ -1,4 +1,4 @@
-/* The exact messages of a subscription's life, its limits and its ends. */
+/* Tests the exact messages that a subscription sends, its limits, and the events that end it. */
 #include "live_test.h"
 
 #include <malloc.h>
@@ -41,6 +41,7 @@ static int teardown(void **state) {
     return 0;
 }
 
+/* Checks the initial snapshot and the insert, update and delete messages, and that other users' rows are never sent. */
 static void snapshot_and_changes(void **state) {
     (void)state;
     struct conn c;
@@ -83,6 +84,7 @@ static void without_snapshot(void **state) {
     conn_close(&c);
 }
 
+/* Checks that a row that enters or leaves the filter is sent as an insert or a delete, with the selected columns. */
 static void filter_and_projection(void **state) {
     (void)state;
     struct conn c;
@@ -107,6 +109,7 @@ static void filter_and_projection(void **state) {
     conn_close(&c);
 }
 
+/* Checks that changes to a table without a primary key identify the old row by _prev_seq. */
 static void without_key(void **state) {
     (void)state;
     struct conn c;
@@ -124,6 +127,7 @@ static void without_key(void **state) {
     conn_close(&c);
 }
 
+/* Checks the batch_size and last_rows options of the initial snapshot. */
 static void batches_and_last_rows(void **state) {
     (void)state;
     struct conn c;
@@ -148,6 +152,7 @@ static void batches_and_last_rows(void **state) {
     conn_close(&c);
 }
 
+/* Skips frames until one contains `part`. Returns that frame's last_seq_id, or -1 if it has none. */
 static int64_t last_seq_of(struct conn *c, const char *part) {
     int64_t seq = -1;
     for (;;) {
@@ -165,6 +170,7 @@ static int64_t last_seq_of(struct conn *c, const char *part) {
     }
 }
 
+/* Checks that a subscription that resumes from a _seq receives the changes that it missed. */
 static void resume(void **state) {
     (void)state;
     struct conn c;
@@ -183,14 +189,15 @@ static void resume(void **state) {
     conn_open(&c, "ida", U);
     subscribe(&c, "r", "SELECT * FROM app.t WHERE n = 1", true, from, -1, -1);
     expect(&c, ACK("r", LOADING("\"#a\"") "," SCHEMA_STAR "}"));
-    /* in order of _seq: a client may break off anywhere and resume from the highest that it has seen */
+    /* changes arrive in _seq order, so a client can disconnect at any point and resume from the highest _seq that it
+     * has seen */
     expect(&c, BATCH("r") "{\"id\":\"1\",\"body\":\"A\",\"n\":1,\"_seq\":\"#a\",\"_deleted\":false}],"
                           "\"batch_control\":{\"batch_num\":0,\"has_more\":true,\"status\":\"loading\",\"last_seq_id\":"
                           "\"#a\"}}");
     expect(&c, CHANGE("r") "\"delete\",\"old_values\":[{\"id\":\"2\",\"_seq\":\"#a\",\"_deleted\":true}]}");
     expect(&c, CHANGE("r") "\"delete\",\"old_values\":[{\"id\":\"3\",\"body\":\"c\",\"n\":1,\"_"
                            "seq\":\"#a\",\"_deleted\":true}]}");
-    /* 4 was used again outside the filter */
+    /* key 4 was inserted again with a row that does not match the filter */
     expect(&c, CHANGE("r") "\"delete\",\"old_values\":[{\"id\":\"4\",\"body\":\"d\",\"n\":1,\"_"
                            "seq\":\"#a\",\"_deleted\":true}]}");
     expect(&c,
@@ -198,7 +205,7 @@ static void resume(void **state) {
             "r") "{\"id\":\"5\",\"body\":\"e\",\"n\":1,\"_seq\":\"#a\",\"_deleted\":false}],"
                  "\"batch_control\":{\"batch_num\":1,\"has_more\":false,\"status\":\"ready\",\"last_seq_id\":\"#b\"}}");
     expect_nothing(&c);
-    /* from the future: another history */
+    /* a _seq from the future belongs to a different database history, so the client must resync */
     subscribe(&c, "r", "SELECT id FROM app.t WHERE id = 1", true, INT64_MAX / 2, -1, -1);
     expect(&c, ACK("r", READY("null") ",\"schema\":[{\"name\":\"id\",\"data_type\":\"BigInt\","
                                       "\"index\":0,\"flags\":[\"pk\",\"nn\",\"uq\"]},"
@@ -208,6 +215,7 @@ static void resume(void **state) {
     conn_close(&c);
 }
 
+/* Checks resuming on a table without a primary key: one missed update is replayed, but several force a resync. */
 static void resume_without_key(void **state) {
     (void)state;
     struct conn c;
@@ -234,6 +242,7 @@ static void resume_without_key(void **state) {
     conn_close(&c);
 }
 
+/* Checks the error messages for invalid subscription requests. */
 static void errors(void **state) {
     (void)state;
     struct conn c;
@@ -261,13 +270,15 @@ static void errors(void **state) {
     conn_close(&c);
 }
 
+/* Checks the limits on subscriptions per connection and per user, and that closing a connection releases its
+ * subscriptions. */
 static void limits(void **state) {
     (void)state;
     struct conn a, b;
     struct kl_live_stats st;
     conn_open(&a, "lea", U);
     conn_open(&b, "lea", U);
-    for (int round = 0; round < 5; round++) { /* replacing must not count up */
+    for (int round = 0; round < 5; round++) { /* resubscribing in each round must not count toward the limits */
         subscribe(&a, "1", "SELECT * FROM app.t", false, -1, -1, -1);
         subscribe(&a, "2", "SELECT * FROM app.t", false, -1, -1, -1);
         subscribe(&a, "3", "SELECT * FROM app.pub", false, -1, -1, -1);
@@ -303,6 +314,7 @@ static void limits(void **state) {
     assert_int_equal(st.clients, 0);
 }
 
+/* Checks how subscriptions react to schema changes, DROP TABLE, KILL LIVE QUERY and a change to their user. */
 static void ends(void **state) {
     (void)state;
     struct conn c;
@@ -313,12 +325,14 @@ static void ends(void **state) {
     expect_with(&c, "initial_data_batch");
     subscribe(&c, "x", "SELECT id FROM app.gone WHERE x = 1", false, -1, -1, -1);
     expect_with(&c, "\"ready\"");
-    run("ALTER TABLE app.gone ALTER COLUMN body SET DEFAULT 'b'"); /* changes neither columns nor rows */
+    /* a new default affects neither the columns nor the existing rows */
+    run("ALTER TABLE app.gone ALTER COLUMN body SET DEFAULT 'b'");
     run_as("max", U, "INSERT INTO app.gone VALUES (2, 'b', 1)");
     expect_with(&c, "\"insert\"");
     expect_with(&c, "\"insert\"");
     expect_nothing(&c);
-    run("ALTER TABLE app.gone ADD COLUMN extra INT DEFAULT 3"); /* which only `star` has */
+    /* only the subscription `star` selects the new column */
+    run("ALTER TABLE app.gone ADD COLUMN extra INT DEFAULT 3");
     expect_with(&c, "\"subscription_id\":\"star\",\"total_rows\":0,");
     expect_with(&c, "\"rows\":[{\"id\":\"2\",\"body\":\"b\",\"x\":1,\"extra\":3,");
     expect_nothing(&c);
@@ -326,7 +340,7 @@ static void ends(void **state) {
     expect(&c, CHANGE("star") "\"insert\",\"rows\":[{\"id\":\"1\",\"body\":\"a\",\"x\":2,\"extra\":"
                               "4,\"_seq\":\"#a\",\"_deleted\":false}]}");
     run("ALTER TABLE app.gone DROP COLUMN x");
-    for (int got = 0; got != 111;) { /* the end of one, a new beginning for the other, in any order */
+    for (int got = 0; got != 111;) { /* expect an error for `x`, and a resync with rows for `star`, in any order */
         struct kl_frame *f = take(&c, 5000);
         assert_non_null(f);
         const char *text = kl_frame_json(f).ptr;
@@ -365,6 +379,7 @@ static void ends(void **state) {
     conn_close(&c);
 }
 
+/* Checks subscriptions to a SHARED table and to a STREAM table. Resuming on a STREAM table forces a resync. */
 static void shared_and_stream(void **state) {
     (void)state;
     struct conn a, b;
@@ -396,6 +411,7 @@ static void shared_and_stream(void **state) {
     conn_close(&b);
 }
 
+/* Checks that an error in the filter ends the subscription, both on a change and in the initial snapshot. */
 static void filter_that_fails(void **state) {
     (void)state;
     struct conn c;
@@ -413,6 +429,7 @@ static void filter_that_fails(void **state) {
     conn_close(&c);
 }
 
+/* Checks that a large frame is compressed once and decompresses correctly, and that a small frame is not compressed. */
 static void gzip(void **state) {
     (void)state;
     struct conn c;
@@ -442,8 +459,8 @@ static void gzip(void **state) {
     conn_close(&c);
 }
 
-/* One text, one plan, yet each caller's own CURRENT_USER; and the admin's rights do not become the
- * user's. */
+/* Checks that subscriptions with the same SQL text, which share a plan, still use their own CURRENT_USER and their own
+ * privileges. */
 static void shared_plan(void **state) {
     (void)state;
     struct conn a, b;
@@ -469,7 +486,7 @@ static void shared_plan(void **state) {
     conn_close(&b);
 }
 
-/* A client that asks and never reads is cut off instead of filling the memory. */
+/* Checks that a client that sends requests but never reads is marked for disconnection instead of exhausting memory. */
 static void overrun(void **state) {
     (void)state;
     struct conn c;
@@ -484,7 +501,7 @@ static void overrun(void **state) {
     conn_close(&c);
 }
 
-/* Queries that run again after a commit. */
+/* Checks live queries with aggregates or joins, which are run again after each commit. */
 static void rerun_queries(void **state) {
     (void)state;
     struct conn c, d;
@@ -497,10 +514,10 @@ static void rerun_queries(void **state) {
     run_as("una", U, "INSERT INTO app.t VALUES (1, 'a', 5)");
     expect(
         &c, CHANGE("n") "\"update\",\"rows\":[{\"n\":\"1\",\"s\":\"5\"}],\"old_values\":[{\"n\":\"0\",\"s\":null}]}");
-    run_as("una", U, "UPDATE app.t SET body = 'b' WHERE id = 1"); /* changes nothing here */
-    run_as("uwe", U, "INSERT INTO app.t VALUES (1, 'a', 5)");     /* somebody else's */
+    run_as("una", U, "UPDATE app.t SET body = 'b' WHERE id = 1"); /* does not change the query's result */
+    run_as("uwe", U, "INSERT INTO app.t VALUES (1, 'a', 5)");     /* goes to another user's partition */
     expect_nothing(&c);
-    /* the newest two, joined to a shared table */
+    /* the two rows with the highest IDs, joined to a SHARED table */
     run("INSERT INTO app.pub VALUES (900, 'x'), (901, 'y')");
     subscribe(&c, "j",
         "SELECT t.id, p.body FROM app.t JOIN app.pub p ON p.id = 900 + t.n % 2 ORDER BY t.id DESC LIMIT 2", true, -1,
@@ -516,7 +533,7 @@ static void rerun_queries(void **state) {
     expect_with(&c, "\"delete\",\"old_values\":[{\"id\":\"1\"");
     expect_with(&c, "\"id\":\"3\"");
     expect_with(&c, "\"id\":\"2\"");
-    /* one that comes later, live only, and one that resumes */
+    /* a second connection subscribes once without a snapshot and once with a resume position */
     conn_open(&d, "una", U);
     subscribe(&d, "n", "SELECT max(id) FROM app.t", false, -1, -1, -1);
     expect_with(&d, "\"ready\"");
@@ -533,7 +550,8 @@ static void rerun_queries(void **state) {
     run_as("una", U, "DELETE FROM app.t WHERE TRUE");
 }
 
-/* A table that such a query reads is altered, or goes; a view gets another meaning. */
+/* Checks queries that are run again after each commit when a table or view that they read is altered, replaced or
+ * dropped. */
 static void rerun_queries_and_schema(void **state) {
     (void)state;
     struct conn c;
@@ -545,7 +563,7 @@ static void rerun_queries_and_schema(void **state) {
     expect_with(&c, "\"id\":\"1\"");
     subscribe(&c, "v", "SELECT sum(a) AS s FROM app.v", true, -1, -1, -1);
     expect_with(&c, "{\"s\":\"2\"}");
-    run("CREATE NAMESPACE elsewhere"); /* another catalog, the same answers */
+    run("CREATE NAMESPACE elsewhere"); /* changes the catalog, but not the results */
     expect_nothing(&c);
     run("CREATE OR REPLACE VIEW app.v AS SELECT a FROM app.w");
     expect_with(&c, "\"rows\":[{\"s\":\"3\"}]");
@@ -560,7 +578,8 @@ static void rerun_queries_and_schema(void **state) {
     conn_close(&c);
 }
 
-/* Thousands of idle clients: what each costs, and that a change finds its one subscriber. */
+/* Checks the memory per client with thousands of idle clients, and that a change is delivered only to the one matching
+ * subscriber. */
 static void many(void **state) {
     (void)state;
     enum { N = 2000 };
@@ -570,7 +589,7 @@ static void many(void **state) {
     char sql[100];
     size_t used = 0;
     for (int i = 0; i < N + 10; i++) {
-        if (i == 10) { /* plans, caches and queues stand by now */
+        if (i == 10) { /* start measuring after plans, caches and queues have been allocated */
             used = mallinfo2().uordblks;
         }
         struct conn *c = &conns[i % N];
@@ -584,7 +603,7 @@ static void many(void **state) {
     }
     size_t each = (mallinfo2().uordblks - used) / N;
     print_message("%zu bytes for an idle client with one subscription\n", each);
-    assert_true(each < 1500); /* with the allocator's own; 0 under sanitizers */
+    assert_true(each < 1500); /* includes allocator overhead; the value is 0 under sanitizers */
     for (int i = 0; i < N; i++) {
         snprintf(sql, sizeof(sql), "SELECT * FROM app.pub WHERE id = %d", 1000000 + i);
         subscribe(&conns[i], "inbox", sql, false, -1, -1, -1);

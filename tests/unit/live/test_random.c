@@ -1,9 +1,9 @@
-/* Random statements under random subscriptions: at every quiet point each client's copy equals a
- * fresh SELECT.
+/* Runs random statements against random subscriptions. Whenever writes pause, each client's copy of the rows must
+ * become equal to the result of a new SELECT.
  *
- * Clients come, go, resume from their last _seq, read slowly (their output is bounded to less than
- * a few messages, so they keep falling into
- * catch-up), while other threads write. The copy is kept as a client would: from messages alone. */
+ * Clients connect, disconnect, resume from their last _seq and read slowly, in one test while other threads write. Some
+ * tests limit the output queue to a few messages or less, so that clients repeatedly fall back to catch-up. Each copy
+ * is maintained from the messages alone, as in a real client. */
 #include "../seed.h"
 #include "live_test.h"
 
@@ -21,12 +21,12 @@ static uint64_t next_random(void) {
 }
 static uint32_t below(uint32_t n) { return (uint32_t)((next_random() >> 16) % n); }
 
-/* ---- what is subscribed to ---- */
+/* ---- subscribed tables, projections and filters ---- */
 
 static const char *const tables[] = {"k", "n", "sh", "st"};
 static const struct {
     const char *cols;
-    bool key; /* the primary key is in the rows, where there is one */
+    bool key; /* whether the columns include `id`, the primary key of the tables that have one */
 } projections[] = {{"*", true}, {"id, a, b", true}, {"b, id", true}, {"b", false}, {"a, b", false}};
 static const char *const filters[] = {
     "",
@@ -43,16 +43,16 @@ static const char *const filters[] = {
 };
 static const char *const users[] = {"amy", "ben", "cid"};
 
-/* ---- a copy: rows by identity ---- */
+/* ---- a client's copy of the rows, keyed by primary key or _seq ---- */
 
 struct row {
     char key[24];
     int64_t seq;
-    char text[96]; /* cells in the order of the query, joined by | */
+    char text[96]; /* cell values in the query's column order, separated by "|" */
 };
 struct sub {
     bool on, acked, ready, keyed;
-    bool resumed; /* changes may come between its batches */
+    bool resumed; /* whether the subscription was resumed, in which case changes can arrive between its batches */
     unsigned table, projection, filter;
     int64_t cursor;
     struct row rows[2000];
@@ -88,13 +88,13 @@ static void copy_remove(struct sub *s, const char *key) {
     }
 }
 
-/* ---- reading messages (our own output: flat objects of numbers, null, true, false and strings
- * without escapes) ---- */
+/* ---- message parsing; handles only flat objects of numbers, null, booleans and strings without escapes ---- */
 
 struct cells {
     struct kl_slice name[8], value[8];
     size_t n;
 };
+/* Parses the JSON object at `at` into `c`, and returns the position after it. */
 static const char *read_object(const char *at, struct cells *c) {
     c->n = 0;
     assert_true(*at == '{');
@@ -161,6 +161,7 @@ static int64_t last_seq_id(const char *json) {
     return at != NULL ? strtoll(at + strlen("\"last_seq_id\":\""), NULL, 10) : 0;
 }
 
+/* Applies an insert, update or delete message to the subscription's copy. */
 static void on_change(struct sub *s, const char *json) {
     struct cells c;
     struct row r;
@@ -185,6 +186,7 @@ static void on_change(struct sub *s, const char *json) {
     on_rows(s, rows + 7, false, &r);
 }
 
+/* Dispatches a server message to its subscription and updates the copy. An error message fails the test. */
 static void on_message(struct peer *p, const char *json) {
     if (getenv("KL_TEST_TRACE") != NULL) {
         fprintf(stderr, "%u %s\n", (unsigned)(p - peers), json);
@@ -197,10 +199,10 @@ static void on_message(struct peer *p, const char *json) {
         fail_msg("unexpected: %s", json);
     }
     if (!s->on) {
-        return; /* unsubscribed meanwhile */
+        return; /* the client has unsubscribed since the message was queued */
     }
     if (strstr(json, "\"type\":\"subscription_ack\"") != NULL) {
-        s->ready = s->ready && strstr(json, "\"resync\":true") == NULL; /* else rows follow */
+        s->ready = s->ready && strstr(json, "\"resync\":true") == NULL; /* after a resync, a new snapshot follows */
         s->acked = true;
         if (strstr(json, "\"resync\":true") != NULL) {
             s->n = 0;
@@ -231,10 +233,11 @@ static bool drain(struct peer *p, unsigned most) {
     return true;
 }
 
-/* ---- comparing ---- */
+/* ---- comparison with SELECT ---- */
 
 static int by_text(const void *a, const void *b) { return strcmp(*(const char *const *)a, *(const char *const *)b); }
 
+/* Returns whether the subscription's copy equals the result of a SELECT. Describes any difference in `mismatch`. */
 static bool equal_to_select(struct peer *p, struct sub *s, char *why, size_t cap) {
     static const char *const cols[] = {"id, a, b", "id, a, b", "b, id", "b", "a, b"};
     char sql[300];
@@ -265,6 +268,7 @@ static bool equal_to_select(struct peer *p, struct sub *s, char *why, size_t cap
     return n == s->n;
 }
 
+/* Reads all pending messages until every copy equals its SELECT. Fails the test after 20 seconds. */
 static void quiet_point(uint64_t seed, unsigned step) {
     char why[600] = "";
     for (int64_t end = kl_clock_mono_ms() + 20000;;) {
@@ -295,7 +299,7 @@ static void quiet_point(uint64_t seed, unsigned step) {
     }
 }
 
-/* ---- what happens ---- */
+/* ---- random actions ---- */
 
 static void values(char *out, size_t cap, uint32_t id) {
     static const char *const texts[] = {"'x'", "'y'", "'xx'", "NULL", "''"};
@@ -304,6 +308,7 @@ static void values(char *out, size_t cap, uint32_t id) {
     snprintf(out, cap, "(%u, %s, %s)", id, a, b);
 }
 
+/* Runs a random INSERT, UPDATE or DELETE as a random user. Duplicate key errors are expected and ignored. */
 static void write_something(void) {
     static const char *const conditions[] = {"id = %u", "id < %u", "a = 1 AND id > %u", "b = 'x' AND id <> %u"};
     static const char *const sets[] = {"a = 2", "a = NULL", "b = 'x'", "a = 1, b = 'y'", "b = NULL"};
@@ -347,6 +352,7 @@ static void send_subscribe(struct peer *p, unsigned k, int64_t from) {
     subscribe(&p->c, id, sql, true, from, -1, below(2) ? 3 : -1);
 }
 
+/* Starts a random subscription in a random slot of the peer, replacing the one that is there. */
 static void subscribe_something(struct peer *p) {
     unsigned k = below(N_SUBS);
     struct sub *s = &p->subs[k];
@@ -354,7 +360,7 @@ static void subscribe_something(struct peer *p) {
     snprintf(id, sizeof(id), "s%u", k);
     if (s->on) {
         unsubscribe(&p->c, id);
-        while (drain(p, 1000)) { /* what was on its way under this id */
+        while (drain(p, 1000)) { /* discard the messages that were already queued for this subscription ID */
         }
     }
     s->table = below(KL_LEN(tables));
@@ -366,7 +372,7 @@ static void subscribe_something(struct peer *p) {
     send_subscribe(p, k, -1);
 }
 
-/* The connection breaks with whatever is in it, and comes back. */
+/* Closes the connection without reading its queued messages, then reconnects and resumes its subscriptions. */
 static void reconnect(struct peer *p) {
     const char *user = p->c.user;
     conn_close(&p->c);
@@ -382,7 +388,8 @@ static void reconnect(struct peer *p) {
     }
 }
 
-/* A column that comes and goes: every subscription is bound again and goes on. */
+/* Whether each table currently has the column `extra`. Adding or dropping it rebinds the table's subscriptions, which
+ * must continue. */
 static bool has_extra[3];
 static void alter_something(void) {
     char sql[100];
@@ -393,6 +400,7 @@ static void alter_something(void) {
     has_extra[t] = !has_extra[t];
 }
 
+/* Performs `steps` random actions, and checks all copies from time to time and at the end. */
 static void play(uint64_t seed, unsigned steps) {
     rng = seed | 1;
     for (unsigned step = 0; step < steps; step++) {
@@ -439,11 +447,13 @@ static void close_world(void) {
     world_close();
 }
 
+/* Runs the random test with the given limits on output bytes and on retained change bytes. Zero selects the default. */
 static void run_world(size_t output, size_t kept, unsigned steps) {
     struct kl_live_options o = {.max_output_bytes = output,
         .max_kept_bytes = kept,
         .max_backlog_bytes = 4 * kept,
-        .max_snapshot_ms = output > 0 ? 1 : 0}; /* and then every load is broken off, if it takes more than a page */
+        /* with an output limit, also interrupt every load that takes more than one page */
+        .max_snapshot_ms = output > 0 ? 1 : 0};
     struct kl_live_stats st;
     n_messages = n_resyncs = n_resumes = n_in_batches = 0;
     open_world(&o);
@@ -471,9 +481,10 @@ static void very_tight(void **state) {
     run_world(1, 1, unit_scaled(1500));
 }
 
-/* ---- writers of their own beside it ---- */
+/* ---- with concurrent writers ---- */
 
 static _Atomic bool stop;
+/* Thread that runs random deletes, inserts and updates until `stop` is set. `arg` is the random seed. */
 static void *hammer(void *arg) {
     struct answer *a = kl_xcalloc(1, sizeof(*a));
     char sql[200];
@@ -498,6 +509,7 @@ static void *hammer(void *arg) {
     return NULL;
 }
 
+/* Subscribes, reconnects and reads while three threads write, and checks all copies after each round. */
 static void concurrent(void **state) {
     (void)state;
     struct kl_live_options o = {.max_output_bytes = 2000, .max_kept_bytes = 1000, .max_backlog_bytes = 500};
@@ -529,8 +541,8 @@ static void concurrent(void **state) {
     close_world();
 }
 
-/* A server that stops does not wait for its clients: connections left open, one of them with a
- * load that waits for room. */
+/* Checks that shutdown does not wait for clients. The connections stay open, and the initial load of one is waiting for
+ * space in its output queue. */
 static void left_open(void **state) {
     (void)state;
     struct kl_live_options o = {.max_output_bytes = 1};
@@ -539,7 +551,7 @@ static void left_open(void **state) {
     subscribe(&peers[0].c, "s0", "SELECT * FROM app.k", true, -1, -1, 1);
     subscribe(&peers[1].c, "s0", "SELECT * FROM app.k WHERE a = 1", false, -1, -1, -1);
     struct kl_live_stats st = {0};
-    while (st.stalled_clients == 0) { /* the first one's load waits until its client reads */
+    while (st.stalled_clients == 0) { /* the first client's load stalls because that client does not read */
         usleep(500);
         kl_live_stats(W.live, &st);
     }

@@ -1,5 +1,5 @@
-/* Differences between two results of a query: exact messages, and a client's copy that is kept from
- * them alone. */
+/* Tests the diff between two results of a live query: the exact change messages, and that a client can maintain a
+ * correct copy from them alone. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,7 +15,7 @@
 #define MAX_COLS 6
 #define BYTES ((size_t)64 << 20)
 
-/* ---- results: cells of text, NULL, or of a number when they are one ---- */
+/* ---- test results, whose cells are NULL, integers (if they start with a digit) or text ---- */
 
 struct table {
     size_t n_cols, n;
@@ -23,6 +23,7 @@ struct table {
 };
 static const char *const names[MAX_COLS] = {"a", "b", "c", "d", "e", "f"};
 
+/* Sends the rows of `t` to the sink of `r` as one run of the query. Returns the sink's first error, or KL_OK. */
 static enum kl_rc feed(struct kl_live__result *r, const struct table *t, struct kl_err *err) {
     struct kl_sink *s = kl_live__result_sink(r);
     struct kl_sink_col cols[MAX_COLS] = {0};
@@ -53,7 +54,8 @@ static void take(struct kl_live__result *r, const struct table *t) {
     }
 }
 
-/* "1 x;2 y": cells by blanks, - is NULL. Lives until the next but three. */
+/* Parses a string such as "1 x;2 y" into a table. Semicolons separate rows, spaces separate cells, and "-" is NULL. The
+ * result is static and is overwritten by the fourth call after this one. */
 static struct table *table(const char *text) {
     static struct table tables[4];
     static char rooms[4][1000];
@@ -95,6 +97,7 @@ static void changes(const uint16_t *key, size_t n_key, const char *was, const ch
     kl_live__result_free(r);
 }
 
+/* Checks the exact change messages for pairs of results, with and without a row key. */
 static void messages(void **state) {
     static const uint16_t first[] = {0}, both[] = {2, 0};
     (void)state;
@@ -112,9 +115,9 @@ static void messages(void **state) {
         "{\"change_type\":\"update\",\"rows\":[{\"a\":1,\"b\":\"z\",\"c\":1}],\"old_values\":[{"
         "\"a\":1,\"b\":\"x\",\"c\":1}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":1,\"b\":\"y\",\"c\":3}]}\n");
-    /* SELECT count(*) */
+    /* the result of SELECT count(*) changes */
     changes(NULL, 0, "5", "6", "{\"change_type\":\"update\",\"rows\":[{\"a\":6}],\"old_values\":[{\"a\":5}]}\n");
-    /* GROUP BY one column, then two: each group is one update */
+    /* GROUP BY on one column, then on two: each changed group is sent as one update */
     changes(NULL, 0, "x 1;y 2;z 3", "z 4;y 2;x 2",
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"z\",\"b\":4}],\"old_values\":[{\"a\":\"z\","
         "\"b\":3}]}\n"
@@ -125,13 +128,13 @@ static void messages(void **state) {
         "\"a\":\"x\",\"b\":\"p\",\"c\":1}]}\n"
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"x\",\"b\":\"q\",\"c\":3}],\"old_values\":[{"
         "\"a\":\"x\",\"b\":\"q\",\"c\":2}]}\n");
-    /* DISTINCT */
+    /* SELECT DISTINCT: rows are deleted and inserted, not updated */
     changes(NULL, 0, "x;y;z", "v;w;z",
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\"}]}\n"
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"y\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"v\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"w\"}]}\n");
-    /* UNION ALL: one of three equal rows goes */
+    /* UNION ALL: one of three equal rows is removed */
     changes(NULL, 0, "x;y;x;x", "x;x;y", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\"}]}\n");
     changes(NULL, 0, "", "x", "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"x\"}]}\n");
     changes(NULL, 0, "-", "", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":null}]}\n");
@@ -142,6 +145,7 @@ static void ignore(void *ctx, struct kl_slice body) {
     ++*(size_t *)ctx;
 }
 
+/* Checks that duplicate column names get a numeric suffix, and that types and flags are preserved. */
 static void columns(void **state) {
     static const char *const given[] = {"id", "id", "id_2", "x", "id"};
     static const char *const want[] = {"id", "id_2", "id_2_2", "x", "id_3"};
@@ -166,7 +170,8 @@ static void columns(void **state) {
     kl_live__result_free(NULL);
 }
 
-/* ALTER TABLE: what the client has is of no use. */
+/* Checks that the old result is discarded when the columns change, as after ALTER TABLE, so that clients need all rows
+ * again. */
 static void other_columns(void **state) {
     struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
     struct kl_err err;
@@ -182,13 +187,14 @@ static void other_columns(void **state) {
     take(r, table("x 1 -;y 3 -"));
     assert_true(kl_live__result_renewed(r));
     assert_int_equal(kl_live__result_count(r), 0);
-    take(r, table("x 1 -")); /* the run before came to nothing */
+    take(r, table("x 1 -")); /* the previous run was never adopted */
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
     assert_int_equal(kl_live__result_count(r), 1);
     kl_live__result_free(r);
 }
 
+/* Checks that a run that exceeds the memory limit fails without affecting the current result. */
 static void limits(void **state) {
     struct kl_live__result *r = kl_live__result_new(NULL, 0, 200);
     struct kl_buf out = {0};
@@ -199,7 +205,7 @@ static void limits(void **state) {
     kl_live__result_adopt(r);
     assert_int_equal(feed(r, table("a b;c d;e f;g h;i j;k l;m n;o p;q r;s t;u v;w x"), &err), KL_E_TOO_LARGE);
     assert_non_null(strstr(err.msg, "may take 200 bytes: add a condition or a LIMIT"));
-    /* what came before stands, and goes on */
+    /* the previous result is intact, and the next run is compared with it */
     assert_int_equal(kl_live__result_count(r), 2);
     take(r, table("x 1;y 3"));
     assert_int_equal(kl_live__result_diff(r, ignore, &told, &err), KL_OK);
@@ -211,15 +217,15 @@ static void limits(void **state) {
     kl_live__result_free(r);
 }
 
-/* ---- a client's copy ---- */
+/* ---- a client's copy of the result ---- */
 
 struct copy {
     char *rows[20000];
     size_t n;
     const struct table *is;
-    size_t key; /* columns of the row key; 0: none */
+    size_t key; /* number of columns in the row key, or 0 if there is no key */
     size_t n_told;
-    int phase; /* 0 deletes, 1 updates, 2 inserts */
+    int phase; /* kind of the latest message: 0 for delete, 1 for update, 2 for insert */
 };
 
 static void copy_add(struct copy *c, struct kl_slice row) {
@@ -227,7 +233,8 @@ static void copy_add(struct copy *c, struct kl_slice row) {
     c->rows[c->n++] = kl_xprintf("%.*s", KL_FMT(row));
 }
 
-/* As a client would: by the key where there is one, and then the whole row has to be as it was. */
+/* Removes a row as a client would, looking it up by its key if the result has one. Checks that the whole stored row
+ * equals `row`. */
 static void copy_remove(struct copy *c, struct kl_slice row) {
     size_t len = row.len;
     const char *p = row.ptr;
@@ -246,7 +253,8 @@ static void copy_remove(struct copy *c, struct kl_slice row) {
     fail_msg("the client has no such row: %.*s", KL_FMT(row));
 }
 
-/* The one row of rows or old_values; text holds no bracket. */
+/* Returns the single row in the array that follows `part` in the message, or an empty slice. Cells must not contain
+ * "]". */
 static struct kl_slice row_of(const char *message, const char *part) {
     const char *at = strstr(message, part);
     if (!at) {
@@ -256,6 +264,7 @@ static struct kl_slice row_of(const char *message, const char *part) {
     return kl_slice(at, (size_t)(strchr(at, ']') - at));
 }
 
+/* Applies a change message to the copy, and checks that deletes come first, then updates, then inserts. */
 static void apply(void *ctx, struct kl_slice body) {
     struct copy *c = ctx;
     char *message = kl_xcalloc(1, body.len + 1);
@@ -277,6 +286,7 @@ static void apply(void *ctx, struct kl_slice body) {
 
 static int by_text(const void *a, const void *b) { return strcmp(*(char *const *)a, *(char *const *)b); }
 
+/* Checks that the copy has the same rows as the result, in any order. */
 static void check_copy(struct copy *c, const struct kl_live__result *r) {
     struct copy fresh = {0};
     struct kl_buf out = {0};
@@ -303,7 +313,7 @@ static uint32_t below(uint32_t n) {
     return (uint32_t)((rng >> 16) % n);
 }
 
-/* Rows come, go, change and move; keys vanish and return. */
+/* Randomly inserts, deletes, changes and reorders rows. Keys come from a small set, so deleted keys are reused. */
 static void mutate(struct table *t, size_t n_key, size_t most) {
     static const char *const words[] = {"x", "y", "z", "", "1", "2", "3", "a\"b", "\\", "\n", "x,y", NULL};
     static char keys[64][4];
@@ -314,7 +324,7 @@ static void mutate(struct table *t, size_t n_key, size_t most) {
         for (size_t c = 0; c < t->n_cols; c++) {
             cells[c] = words[below(KL_LEN(words))];
         }
-        if (n_key > 0) { /* the first two are the key: one of 64 */
+        if (n_key > 0) { /* the first two cells form the key, which has 64 possible values */
             uint32_t k = below(64);
             snprintf(keys[k], sizeof(keys[k]), "%u", k / 8);
             cells[0] = keys[k];
@@ -334,7 +344,8 @@ static void mutate(struct table *t, size_t n_key, size_t most) {
             memcpy(t->cells[t->n++], cells, sizeof(cells));
         }
     }
-    for (uint32_t i = below(3) == 0 ? below(20) : 0; i > 0 && t->n > 1; i--) { /* ORDER BY another column */
+    for (uint32_t i = below(3) == 0 ? below(20) : 0; i > 0 && t->n > 1; i--) {
+        /* swap rows, as happens with ORDER BY on a column that changes */
         size_t a = below((uint32_t)t->n), b = below((uint32_t)t->n);
         const char *cells[MAX_COLS];
         memcpy(cells, t->cells[a], sizeof(cells));
@@ -343,6 +354,7 @@ static void mutate(struct table *t, size_t n_key, size_t most) {
     }
 }
 
+/* Checks that a copy that is maintained from the diffs stays equal to a randomly changing result. */
 static void copies_stay_equal(void **state) {
     static const uint16_t key[] = {0, 1};
     static struct table t;
@@ -374,7 +386,7 @@ static void copies_stay_equal(void **state) {
     assert_true(n_told > 20000);
 }
 
-/* ---- what it costs ---- */
+/* ---- performance ---- */
 
 static int64_t cpu_ns(void) {
     struct timespec t;
@@ -421,6 +433,7 @@ static void change_all(void) {
     at++;
 }
 
+/* Measures the diff of a 10,000-row result for several kinds of change, with and without a row key. */
 static void cost(void **state) {
     static const uint16_t key[] = {0};
     static const struct {
@@ -451,7 +464,7 @@ static void cost(void **state) {
                 best_take = KL_MIN(best_take, taken - start);
                 assert_int_equal(told, cases[i].told);
             }
-            assert_true(best < 50 * best_take); /* nothing is quadratic */
+            assert_true(best < 50 * best_take); /* guards against quadratic behavior */
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to take them\n",
                 k ? "no key" : "row key", cases[i].what, (long long)best / 1000, BIG, (long long)best_take / 1000);
         }

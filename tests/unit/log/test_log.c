@@ -1,4 +1,5 @@
-/* Commits are read out of the store's log as entries, and make the same store again. */
+/* Reads commits back from the store's write-ahead log as entries, and checks that applying them reproduces the
+ * store. */
 #include "../store/store_test.h"
 #include "log/log.h"
 
@@ -51,6 +52,7 @@ static struct kl_scope some_scope(uint16_t shard) {
                : (struct kl_scope){.shard = shard, .kind = KL_SCOPE_USER, .user = kl_slice_str(users[below(4)])};
 }
 
+/* Adds a random put, delete or range delete within a random scope of the shard to the batch. */
 static void change_scope(struct kl_batch *b, uint16_t shard) {
     const struct kl_scope scope = some_scope(shard);
     enum kl_cf cf = (enum kl_cf)(KL_CF_ROW + below(5));
@@ -60,17 +62,17 @@ static void change_scope(struct kl_batch *b, uint16_t shard) {
     kl_key_row(&key, &scope, id, 1 + (int64_t)below(40));
     memset(value, 'a' + (int)below(26), sizeof(value));
     switch (below(12)) {
-    case 0: /* some rows */
+    case 0: /* delete a range of rows */
         kl_key_row(&to, &scope, id, kl_key_row_seq(kl_key_view(&key)) + (int64_t)below(20));
         kl_batch_del_range(b, cf, kl_key_view(&key), kl_key_view(&to));
         break;
-    case 1: /* all of a table */
+    case 1: /* delete a whole partition */
         kl_key_partition(&key, &scope, id);
         to = key;
         assert_true(kl_key_next_prefix(&to));
         kl_batch_del_range(b, cf, kl_key_view(&key), kl_key_view(&to));
         break;
-    case 2: /* all of a user */
+    case 2: /* delete a whole scope */
         kl_key_scope(&key, &scope);
         to = key;
         assert_true(kl_key_next_prefix(&to));
@@ -97,6 +99,7 @@ static void change_record(struct kl_batch *b) {
     }
 }
 
+/* Commits batches of random operations for a random, nonempty subset of the shards. */
 static void commit_some(void) {
     struct kl_commit commits[SHARDS];
     size_t n = 0;
@@ -115,7 +118,7 @@ static void commit_some(void) {
     }
 }
 
-/* Its operations are in files, and the log only names them. */
+/* Makes a bulk commit, whose operations are stored in files that the log only references. */
 static void commit_large(void) {
     static const struct kl_snowflake_block none;
     const struct kl_scope scope = some_scope(1);
@@ -132,7 +135,8 @@ static void commit_large(void) {
     assert_int_equal(kl_bulk_new(from, &none, &bulk, NULL), KL_OK);
     change_record(batches[1]);
     kl_batch_take_bulk(batches[1], bulk);
-    kl_key_row(&key, &scope, 3, 1); /* no key of the files: nothing beside them may have one */
+    /* use a table that is not in the bulk files, because the batch must not repeat any of their keys */
+    kl_key_row(&key, &scope, 3, 1);
     kl_batch_put(batches[1], KL_CF_ROW, kl_key_view(&key), kl_slice(&value, 1));
     assert_int_equal(kl_commit_log_commit(log_, &commit, 1, NULL), KL_OK);
     kl_batch_clear(batches[1]);
@@ -140,7 +144,7 @@ static void commit_large(void) {
     kl_batch_free(from);
 }
 
-/* ---- read again ---- */
+/* ---- reading the log back ---- */
 
 static void read_entry(struct kl_tail *tail, struct kl_buf *out) {
     struct kl_entry_writer w;
@@ -156,7 +160,7 @@ static void read_entry(struct kl_tail *tail, struct kl_buf *out) {
     assert_int_equal(kl_entry_end(&w, &err), KL_OK);
 }
 
-/* With the numbers of the shards' commits, which have no gap. */
+/* Applies an entry to the store `to`, and checks that each shard's commit numbers are consecutive. */
 static void apply_entry(struct kl_store *to, struct kl_slice bytes, uint64_t numbers[SHARDS]) {
     struct kl_batch *b = kl_batch_new(to);
     struct kl_entry e;
@@ -176,6 +180,7 @@ static void apply_entry(struct kl_store *to, struct kl_slice bytes, uint64_t num
     kl_batch_free(b);
 }
 
+/* Checks that `copy` has the same keys and values as the store, except for the per-shard metadata. */
 static void expect_same(struct kl_store *copy) {
     for (int cf = 0; cf < KL_CF_COUNT; cf++) {
         struct kl_iter *a = kl_iter_new(store, &(struct kl_iter_options){.cf = (enum kl_cf)cf});
@@ -196,7 +201,8 @@ static void expect_same(struct kl_store *copy) {
     }
 }
 
-/* Also where the store wrote its log out meanwhile, began new files, or was opened again. */
+/* Checks that replaying the log reproduces the store, including across flushes, new log files and reopening the
+ * store. */
 static void entries_make_the_same_store(void **state) {
     (void)state;
     char other[600];
@@ -218,7 +224,8 @@ static void entries_make_the_same_store(void **state) {
                 commit_some();
             }
         }
-        for (int cf = below(2) ? 0 : KL_CF_COUNT; cf < KL_CF_COUNT; cf++) { /* what is in table files leaves the log */
+        for (int cf = below(2) ? 0 : KL_CF_COUNT; cf < KL_CF_COUNT; cf++) {
+            /* flush in half of the rounds, because flushed data can be dropped from the log */
             assert_int_equal(kl_store_write_out(store, (enum kl_cf)cf, NULL), KL_OK);
         }
         if (below(6) == 0) {
@@ -232,7 +239,7 @@ static void entries_make_the_same_store(void **state) {
             assert_true(at.position == position || (large && at.position > position));
             position = at.next;
             read_entry(tail, &entry);
-            if (entry.len > 1) { /* else it is the store's own */
+            if (entry.len > 1) { /* an empty entry is an internal write of the store */
                 apply_entry(copy, kl_buf_view(&entry), numbers);
             }
         }
@@ -251,14 +258,15 @@ static void a_gap_is_told(void **state) {
     struct kl_commit_at at;
     uint64_t position = kl_store_next_position(store);
     commit_some();
-    assert_int_equal(kl_store_scrub(store, KL_S("none"), NULL, NULL), KL_OK); /* leaves no old log file */
+    assert_int_equal(kl_store_scrub(store, KL_S("none"), NULL, NULL), KL_OK); /* removes the old log files */
     commit_some();
     struct kl_tail *tail = kl_tail_new(store, position);
     assert_int_equal(kl_tail_next(tail, &at, NULL), KL_E_NOT_FOUND);
     kl_tail_free(tail);
 }
 
-/* As after a restart with an older copy of the data directory. */
+/* Checks that a position beyond the end of the log is reported as not found, as after a restart from an older copy of
+ * the data directory. */
 static void a_log_that_went_back_is_told(void **state) {
     (void)state;
     struct kl_commit_at at;
@@ -268,6 +276,7 @@ static void a_log_that_went_back_is_told(void **state) {
     kl_tail_free(tail);
 }
 
+/* Checks that applying a commit to a full disk leaves its batch unchanged, so that it can be retried. */
 static void a_full_disk_changes_no_batch(void **state) {
     (void)state;
     const struct kl_position at = {.index = 7, .term = 1};
@@ -300,7 +309,8 @@ static enum kl_rc read_all(struct kl_slice bytes) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Any byte may be missing or wrong: that is an error, or another entry. */
+/* Checks that a truncated entry is rejected, and that an entry with a flipped bit is either rejected or read as another
+ * valid entry. */
 static void damaged_entries(void **state) {
     (void)state;
     struct kl_buf entry = {0};

@@ -1,4 +1,4 @@
-/* Requests as JSON: what is accepted, what is bound, what is refused. */
+/* Tests parsing of JSON request bodies: valid input, conversion of parameters to values, and invalid input. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -64,7 +64,8 @@ static void unescapes_in_place(void **state) {
     assert_text(b.sql, "a\n\"\\/\b\f\r\t\xC3\xA9\xE2\x82\xAC\xF0\x9F\x98\x80z");
 }
 
-/* Bytes are looked at eight at a time: each kind of byte at each distance from the quotes. */
+/* The parser scans strings eight bytes at a time, so this checks every ASCII character at every offset in strings of up
+ * to 19 bytes. */
 static void every_byte_at_every_place(void **state) {
     struct kl_msg_sql_request b;
     struct kl_err err;
@@ -87,6 +88,7 @@ static void every_byte_at_every_place(void **state) {
     }
 }
 
+/* Checks the type and value that each kind of JSON parameter is converted to. */
 static void binds_parameters(void **state) {
     struct kl_msg_sql_request b;
     struct kl_err err;
@@ -107,7 +109,7 @@ static void binds_parameters(void **state) {
     assert_true(v[8].type == KL_T_TEXT && v[8].flags == KL_VAL_UNKNOWN);
     assert_text(kl_val_slice(&v[8]), "tA");
     assert_true(v[9].type == KL_T_JSON && v[9].flags == 0);
-    assert_text(kl_val_slice(&v[9]), "[1, {\"a\":\"\\n\"}]"); /* nested: the text as it came */
+    assert_text(kl_val_slice(&v[9]), "[1, {\"a\":\"\\n\"}]"); /* a nested value keeps its original JSON text */
     assert_text(kl_val_slice(&v[10]), "{\"k\":[]}");
     assert_true(v[11].type == KL_T_BIGINT && v[11].i == 0);
     assert_int_equal(v[12].type, KL_T_DECIMAL);
@@ -122,6 +124,7 @@ static void ignores_unknown_fields(void **state) {
     assert_text(b.sql, "q");
 }
 
+/* Checks that malformed JSON and fields of the wrong type are rejected as an invalid JSON payload. */
 static void refuses_what_is_no_json(void **state) {
     static const char *const bad[] = {"", " ", "null", "[]", "\"sql\"", "{", "{}", "{\"sql\"}", "{\"sql\":}",
         "{\"sql\":1}", "{\"sql\":null}", "{\"sql\":\"a\"", "{\"sql\":\"a}", "{\"sql\":\"a\"}x", "{\"sql\":\"a\",}",
@@ -154,6 +157,7 @@ static void refuses_a_nul_inside(void **state) {
     assert_int_equal(kl_msg_read_sql_request(after, sizeof after - 1, &arena, &b, &err), KL_E_INVALID_INPUT);
 }
 
+/* Checks that nesting is accepted up to KL_MSG_MAX_DEPTH and rejected beyond it. */
 static void bounds_nesting(void **state) {
     for (int depth = KL_MSG_MAX_DEPTH - 1; depth <= KL_MSG_MAX_DEPTH + 1; depth++) {
         struct kl_buf text = {0};
@@ -174,7 +178,8 @@ static void bounds_nesting(void **state) {
     }
 }
 
-/* Every prefix of a good body is bad, and no cut reads past its end (under the sanitizers). */
+/* Checks that every proper prefix of a valid body is rejected. Under sanitizers, this also detects reads past the
+ * end. */
 static void every_prefix_is_bad(void **state) {
     const char *text = "{\"sql\":\"a\\uD83D\\uDE00\",\"params\":[1.5e3,\"x\",{\"a\":[true,null]}],"
                        "\"namespace_id\":\"n\"}";
@@ -189,7 +194,7 @@ static void every_prefix_is_bad(void **state) {
     }
 }
 
-/* Whatever text goes in as a parameter comes out again. */
+/* Checks that random Unicode strings are unchanged after being encoded as JSON and parsed as a parameter. */
 static void random_texts_round_trip(void **state) {
     srand(unit_seed());
     for (int round = 0; round < 2000; round++) {
@@ -222,6 +227,7 @@ static void reads_a_bare_array(void **state) {
     assert_int_equal(kl_msg_read_params(object, strlen(object), &arena, &p, &err), KL_E_INVALID_INPUT);
 }
 
+/* Checks that a request whose parameters do not fit in the arena is rejected. */
 static void a_small_arena_is_an_error(void **state) {
     struct kl_arena tiny;
     struct kl_buf text = {0};

@@ -1,5 +1,5 @@
-/* Messages as JSON: what is left out, what is null, lists that are written one by one; and the fields of requests that
- * have more than a type. */
+/* Tests writing messages as JSON: omitted fields, nulls, and lists that are written incrementally. Also tests request
+ * fields that have aliases or constraints beyond their type. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -10,7 +10,7 @@
 
 static struct kl_buf out;
 
-/* What was written since the last call. */
+/* Checks that the output since the previous call equals `want`, and clears the output. */
 static void assert_written(const char *want) {
     kl_buf_putc(&out, '\0');
     assert_string_equal(out.data, want);
@@ -87,7 +87,7 @@ static void names_the_field_that_is_wrong(void **state) {
         struct kl_err err = {0};
         assert_int_equal(read_as(kl_msg_shape_setup_request(), wrong[i][0], &m, &err), KL_E_INVALID_INPUT);
         assert_string_equal(err.msg + strlen("Invalid JSON payload: "), wrong[i][1]);
-        assert_true(kl_slice_eq_str(m.user, "u")); /* what could be read is there */
+        assert_true(kl_slice_eq_str(m.user, "u")); /* the fields that were parsed before the error are still set */
     }
 }
 
@@ -107,10 +107,11 @@ static void takes_aliases_and_limits_lengths(void **state) {
     kl_buf_deinit(&text);
 }
 
+/* Checks which JSON values are accepted for a field that must be a non-negative integer. */
 static void reads_whole_numbers(void **state) {
     static const struct {
         const char *json;
-        int64_t value; /* -1: refused */
+        int64_t value; /* expected value, or -1 if the input must be rejected */
     } cases[] = {{"7", 7}, {"\"7\"", 7}, {"0", 0}, {"3e5", 300000}, {"20.0", 20}, {"9223372036854775807", INT64_MAX},
         {"9223372036854775808", -1}, {"1e30", -1}, {"-1", -1}, {"1.5", -1}, {"\"x\"", -1}, {"true", -1}, {"[]", -1}};
     for (size_t i = 0; i < KL_LEN(cases); i++) {

@@ -1,4 +1,5 @@
-/* Cookies, origins, addresses, query strings, multipart bodies. */
+/* Tests the HTTP text parsers: cookies, origins, IP addresses, header values, query strings, and multipart and chunked
+ * bodies. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -75,6 +76,7 @@ static bool in_range(const char *range, const char *address) {
     return kl_cidr_match(&c, &ip);
 }
 
+/* Checks parsing and matching of IPv4 and IPv6 CIDR ranges. */
 static void ranges(void **state) {
     struct kl_cidr c;
     assert_true(in_range("10.0.0.0/8", "10.255.1.2"));
@@ -94,8 +96,8 @@ static void ranges(void **state) {
     }
 }
 
-/* The client that a list of hops names to a server that trusts 10.0.0.0/8; "-": the list goes on in an earlier
- * header. */
+/* Checks the client address that a server trusting 10.0.0.0/8 derives from an X-Forwarded-For list, and whether the
+ * search would continue in an earlier header. */
 static void hops(const char *list, const char *want) {
     struct kl_cidr trusted;
     struct kl_ip ip;
@@ -110,7 +112,8 @@ static void hops(const char *list, const char *want) {
 
 static void forwarded(void **state) {
     hops("203.0.113.7", "203.0.113.7");
-    hops("198.51.100.1, 203.0.113.7", "203.0.113.7"); /* the client's own words come first */
+    /* the first address was supplied by the client and is not trusted */
+    hops("198.51.100.1, 203.0.113.7", "203.0.113.7");
     hops("198.51.100.1, 203.0.113.7, 10.0.0.1,10.0.0.2", "203.0.113.7");
     hops("10.0.0.3, 10.0.0.1", "10.0.0.3");
     hops("203.0.113.7, x, 10.0.0.1", "10.0.0.1");
@@ -132,6 +135,7 @@ static void sites(void **state) {
     assert_true(same_site("192.0.2.1", "::ffff:192.0.2.1"));
 }
 
+/* Checks parsing of media types, header parameters, token lists and authorization schemes. */
 static void header_values(void **state) {
     assert_true(kl_media_type_is(KL_S("application/json"), "application/json"));
     assert_true(kl_media_type_is(KL_S(" Application/JSON ; charset=utf-8"), "application/json"));
@@ -171,6 +175,7 @@ static void dates(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks valid and invalid Range headers for a resource of 100 bytes. */
 static void byte_ranges(void **state) {
     static const struct {
         const char *header;
@@ -218,7 +223,7 @@ static void queries(void **state) {
     kl_buf_deinit(&b);
 }
 
-/* Parts as one text: "name[=filename][:type]{content}". */
+/* Starts a part in the output. The callbacks render each part as "name[=filename][:type]{content}". */
 static enum kl_rc on_part(void *ctx, const struct kl_multipart_head *h, struct kl_err *err) {
     struct kl_buf *out = ctx;
     (void)err;
@@ -245,6 +250,7 @@ static enum kl_rc on_end(void *ctx, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Parses a multipart body with the boundary "XX", `step` bytes at a time, and renders its parts into `out`. */
 static enum kl_rc split(const char *body, size_t step, struct kl_buf *out) {
     static const struct kl_multipart_ops ops = {on_part, on_data, on_end};
     struct kl_slice rest = kl_slice_str(body);
@@ -262,6 +268,7 @@ static enum kl_rc split(const char *body, size_t step, struct kl_buf *out) {
     return rc;
 }
 
+/* Checks that valid multipart bodies yield the same parts however the input is split. */
 static void multipart(void **state) {
     static const char *const good[][2] = {
         {"--XX\r\nContent-Disposition: form-data; name=\"sql\"\r\n\r\nSELECT\r\n1\r\n"
@@ -287,6 +294,7 @@ static void multipart(void **state) {
     kl_buf_deinit(&out);
 }
 
+/* Checks that malformed or truncated multipart bodies, and a missing boundary, are rejected. */
 static void broken_multipart(void **state) {
     static const char *const bad[] = {"", "--X", "x", "--XX", "--XX\r\n", "--XX\r\n\r\n\r\n--XX--",
         "--XXjunk\r\n\r\n--XX--", "--XX\r\nContent-Disposition: form-data; name=\"a\"\r\n--XX--",
@@ -305,7 +313,8 @@ static void broken_multipart(void **state) {
     kl_buf_deinit(&out);
 }
 
-/* What `body` holds when it comes `step` bytes at a time; "!" where it is not valid, "?" where it has no end. */
+/* Decodes a chunked body, `step` bytes at a time, into `out`. Appends "!" if the body is invalid, or "?" if it is
+ * incomplete. */
 static void unchunk(const char *body, size_t step, struct kl_buf *out) {
     struct kl_chunked d = {0};
     char piece[256];
@@ -322,6 +331,7 @@ static void unchunk(const char *body, size_t step, struct kl_buf *out) {
     }
 }
 
+/* Checks valid, invalid and incomplete chunked bodies for every piece size. */
 static void chunks(void **state) {
     static const char *const cases[][2] = {
         {"3\r\nabc\r\n0\r\n\r\nnext", "abc"},
@@ -340,7 +350,8 @@ static void chunks(void **state) {
         for (size_t step = 1; step < 60; step++) {
             unchunk(cases[i][0], step, &out);
             struct kl_slice got = kl_buf_view(&out);
-            bool bad = cases[i][1][0] == '!'; /* what came before the mistake may have been handed out */
+            /* data before the error may already have been output, so compare only the marker */
+            bool bad = cases[i][1][0] == '!';
             is(bad && got.len ? kl_slice_from(got, got.len - 1) : got, cases[i][1]);
         }
     }

@@ -1,4 +1,4 @@
-/* The rate limiter against a clock of our own. */
+/* Tests the rate limiter with simulated time. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -34,10 +34,10 @@ static void a_burst_then_a_steady_rate(void **state) {
     struct kl_limiter *l = make(10, 0);
     int64_t now = 5 * SECOND;
     assert_int_equal(taken(l, "a", 15, now), 10);
-    assert_int_equal(taken(l, "b", 15, now), 10); /* others are not touched */
+    assert_int_equal(taken(l, "b", 15, now), 10); /* another key has its own budget */
     assert_int_equal(taken(l, "a", 5, now + SECOND / 10 - 1), 0);
     assert_int_equal(taken(l, "a", 5, now + SECOND / 10), 1);
-    assert_int_equal(taken(l, "a", 50, now + 100 * SECOND), 10); /* never more than a burst */
+    assert_int_equal(taken(l, "a", 50, now + 100 * SECOND), 10); /* unused capacity accumulates only up to one burst */
     kl_limiter_free(l);
 }
 
@@ -55,11 +55,11 @@ static void a_clock_that_stands_or_steps_back(void **state) {
     struct kl_limiter *l = make(3, 0);
     assert_int_equal(taken(l, "a", 5, 10 * SECOND), 3);
     assert_int_equal(taken(l, "a", 5, 9 * SECOND), 0);
-    assert_int_equal(taken(l, "a", 5, 10 * SECOND), 3); /* no worse than a second counted twice */
+    assert_int_equal(taken(l, "a", 5, 10 * SECOND), 3); /* at worst, the same second is counted twice */
     kl_limiter_free(l);
 }
 
-/* However much he sends, he gets what is his. */
+/* Checks that rejected requests carry no penalty: a client that floods the server still gets its full rate. */
 static void nobody_is_shut_out(void **state) {
     struct kl_limiter *l = make(5, 0);
     assert_int_equal(taken(l, "a", 100000, SECOND), 5);

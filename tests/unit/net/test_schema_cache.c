@@ -1,4 +1,5 @@
-/* Descriptions of columns: what they say, and that a remembered one is never that of other columns. */
+/* Tests the cache of JSON column descriptions: their content, and that a cached description is never used for different
+ * columns. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -24,6 +25,7 @@ static void check(struct kl_schema_cache *c, const struct kl_sink_col *cols, siz
     assert_memory_equal(cached.data + 6, fresh.data, fresh.len);
 }
 
+/* Checks the exact JSON for a set of columns, on the first call and on cache hits. */
 static void says(void **state) {
     const struct kl_sink_col cols[] = {
         {KL_S("id"), KL_TYPE(BIGINT), KL_COL_PK | KL_COL_NOT_NULL},
@@ -47,7 +49,7 @@ static void says(void **state) {
     kl_schema_cache_free(NULL);
 }
 
-/* The same place in memory, other columns: each of their properties counts. */
+/* Changes one column property at a time at the same memory address, and checks that the cache notices each change. */
 static void never_mixed_up(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
     char name[4] = "abc";
@@ -83,7 +85,7 @@ static void never_mixed_up(void **state) {
     kl_schema_cache_free(c);
 }
 
-/* More columns than are kept, a name of every size, a result that is full. */
+/* Checks more columns than the cache stores, names of many lengths, and an output buffer that is too small. */
 static void limits(void **state) {
     enum { MANY = 2000 };
     struct kl_schema_cache *c = kl_schema_cache_new();
@@ -109,7 +111,7 @@ static void limits(void **state) {
     kl_schema_cache_write(c, &small, cols, 10);
     assert_true(small.failed);
     kl_buf_deinit(&small);
-    check(c, cols, 10); /* what was cut off was not kept */
+    check(c, cols, 10); /* the truncated output must not have been cached */
     free(cols);
     kl_schema_cache_free(c);
 }

@@ -1,4 +1,4 @@
-/* Remembered credentials: found again, never mixed up, stale when they should be. */
+/* Tests the cache of verified credentials: hits, that different credentials are never confused, and invalidation. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -34,8 +34,8 @@ static void keeps_and_forgets(void **state) {
     assert_false(found(c, "t", "u", 1, 0));
     put(c, "t", "u", 1);
     assert_true(found(c, "t", "u", 1, 999));
-    assert_false(found(c, "t", "u", 1, 1000)); /* expired */
-    assert_false(found(c, "t", "u", 2, 999));  /* somebody was revoked or changed */
+    assert_false(found(c, "t", "u", 1, 1000)); /* the entry has expired */
+    assert_false(found(c, "t", "u", 2, 999));  /* a new generation means that some user was revoked or changed */
     assert_false(found(c, "t2", "u", 1, 999));
     assert_false(found(c, "", "u", 1, 999));
     put(c, "t", "other", 2);
@@ -45,6 +45,7 @@ static void keeps_and_forgets(void **state) {
     kl_session_cache_free(NULL);
 }
 
+/* Overfills the cache, and checks that its size is bounded and that every hit returns the right user. */
 static void never_mixes_up(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
     unsigned kept = 0;
@@ -53,14 +54,14 @@ static void never_mixes_up(void **state) {
         snprintf(key, sizeof key, "token-%d", i);
         snprintf(user, sizeof user, "user-%d", i);
         put(c, key, user, 7);
-        assert_true(found(c, key, user, 7, 0)); /* the newest is always there */
+        assert_true(found(c, key, user, 7, 0)); /* the newest entry is always cached */
     }
     for (int i = 0; i < 20000; i++) {
         snprintf(key, sizeof key, "token-%d", i);
         snprintf(user, sizeof user, "user-%d", i);
         kept += found(c, key, user, 7, 0);
     }
-    assert_in_range(kept, 500, 1024); /* bounded */
+    assert_in_range(kept, 500, 1024); /* the cache has a fixed capacity */
     kl_session_cache_free(c);
 }
 

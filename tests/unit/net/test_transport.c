@@ -1,5 +1,5 @@
-/* Connections that left HTTP behind, taken over from h2o and left with it: over real sockets, each
- * test both ways. */
+/* Tests the transport for connections that no longer speak HTTP, over real sockets. Each test runs twice: with the
+ * socket taken over from h2o, and with h2o relaying the data. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -17,11 +17,11 @@
 
 struct side {
     struct kl_net__transport transport;
-    int peer; /* blocking reads with a timeout */
+    int peer; /* client end of the connection; its blocking reads have a timeout */
     char got[64];
     size_t n_got, n_writable;
     bool gone, closed;
-    struct side *closes; /* with the first byte that comes */
+    struct side *closes; /* connection to close when the first byte arrives, or NULL */
 };
 
 static struct kl_net net;
@@ -29,7 +29,7 @@ static struct kl_net__loop loop;
 
 static void turn(void) {
     uv_run(loop.uv, UV_RUN_NOWAIT);
-    usleep(100); /* UNTIL() turns the loop again and again */
+    usleep(100); /* polling interval of UNTIL(), which runs the loop repeatedly */
 }
 #define UNTIL(condition)                                                                                               \
     for (int turns_ = 0; !(condition); turns_++) {                                                                     \
@@ -71,7 +71,7 @@ static const struct kl_net__transport_ops ops = {.input = on_input, .writable = 
 
 static void free_tcp(uv_handle_t *tcp) { free(tcp); }
 
-/* A connection on loopback: `peer`, and the other end as h2o hands it over. */
+/* Creates a loopback connection. Stores the client end in `peer`, and returns the server end as an h2o socket. */
 static h2o_socket_t *connected(int *peer) {
     struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t len = sizeof sa;
@@ -90,7 +90,8 @@ static h2o_socket_t *connected(int *peer) {
     return h2o_uv_socket_create((uv_stream_t *)tcp, free_tcp);
 }
 
-/* Without a descriptor to spare a connection stays with h2o. */
+/* Opens a connection and its transport. To force relay mode, temporarily sets the file descriptor limit to 0, so that
+ * the socket has to stay with h2o. */
 static void open_side(struct side *s, bool relay) {
     struct rlimit before, none;
     *s = (struct side){.transport = {.loop = &loop, .ops = &ops}};
@@ -130,7 +131,8 @@ static void both_ways(bool relay) {
     UNTIL(s.gone);
 }
 
-/* More than the system takes: the rest goes when it has room, and `writable` says when. */
+/* Sends until the socket buffers are full, and checks that the `writable` callback runs only after the peer has read
+ * the data. */
 static void blocked(bool relay) {
     struct side s;
     size_t size = 8u << 20, sent = 0, read = 0;
@@ -176,7 +178,7 @@ static void reset_by_peer(bool relay) {
     UNTIL(s.gone);
 }
 
-/* Both have something to read in the same turn; whoever is first closes the other. */
+/* Checks that an input callback can close another connection that has pending input in the same loop iteration. */
 static void closes_another(bool relay) {
     struct side a, b;
     open_side(&a, relay);
@@ -195,6 +197,7 @@ static void closes_another(bool relay) {
     close(b.peer);
 }
 
+/* Checks half-closing a connection, which is possible only if the socket was taken over from h2o. */
 static void ends(bool relay) {
     struct side s;
     open_side(&s, relay);
@@ -204,7 +207,7 @@ static void ends(bool relay) {
     assert_int_equal(told, !relay);
     hears(&s, "last");
     if (told) {
-        hears(&s, ""); /* the end, but not a reset: it may still speak */
+        hears(&s, ""); /* the peer sees EOF rather than a reset, and can still send */
         assert_int_equal(send(s.peer, "bye", 3, 0), 3);
         UNTIL(s.n_got == 3);
         close(s.peer);

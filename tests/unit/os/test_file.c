@@ -1,5 +1,5 @@
-/* Files: whole reads with a limit, atomic replacement under every fault, folders, locks across
- * processes. */
+/* Tests file utilities: reading a whole file with a size limit, atomic replacement under injected faults, directories,
+ * and locks between processes. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -74,6 +74,8 @@ static void mode_is_exact(void **state) {
     assert_int_equal(st.st_mode & 0777, 0600);
 }
 
+/* Checks that a read fails, leaving the buffer's contents intact, if the file exceeds the limit, and fails if the
+ * buffer is too small. */
 static void read_has_a_limit(void **state) {
     struct kl_err err;
     struct kl_buf b = {0};
@@ -105,6 +107,8 @@ static void failures_are_told_apart(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that a fault at any step of an atomic write leaves either the old or the new content, and no temporary
+ * file. */
 static void a_fault_leaves_the_old_or_the_new(void **state) {
     static const char *const before_rename[] = {"os.file.write:1", "os.file.sync:1", "os.file.rename:1"};
     struct kl_err err;
@@ -125,6 +129,7 @@ static void a_fault_leaves_the_old_or_the_new(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks creating nested directories and removing them recursively. */
 static void folders_with_parents(void **state) {
     struct kl_err err;
     assert_int_equal(kl_dir_make(DIR_PATH "/a//b/c/", 0755, &err), KL_OK);
@@ -135,7 +140,7 @@ static void folders_with_parents(void **state) {
     assert_int_equal(kl_dir_make(DIR_PATH "/a/b/f/g", 0755, &err), KL_E_IO);
     assert_int_equal(kl_dir_make("", 0755, &err), KL_E_NOT_FOUND);
     assert_int_equal(kl_dir_make("/", 0755, &err), KL_OK);
-    /* links are removed, not followed */
+    /* symbolic links are removed, not followed */
     assert_int_equal(kl_dir_make(DIR_PATH "/outside", 0755, &err), KL_OK);
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/outside/f", KL_S("x"), 0600, &err), KL_OK);
     assert_int_equal(symlink("../outside", DIR_PATH "/a/link"), 0);
@@ -172,6 +177,7 @@ static void a_lock_is_exclusive(void **state) {
     assert_int_equal(kl_file_lock(DIR_PATH "/no/LOCK", &fd, &err), KL_E_NOT_FOUND);
 }
 
+/* Checks that a file lock excludes other processes and is released when its holder is killed. */
 static void a_lock_dies_with_its_process(void **state) {
     int ready[2];
     assert_int_equal(pipe(ready), 0);

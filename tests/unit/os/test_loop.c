@@ -1,4 +1,5 @@
-/* Loops: order of tasks, posts from tasks and threads, timers beside tasks, stop and free races. */
+/* Tests event loops: task order, posting from tasks and other threads, timers alongside tasks, and races when a loop is
+ * stopped and freed. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -24,7 +25,7 @@ struct note {
 static struct note *note_of(struct kl_task *t) { return KL_CONTAINER_OF(t, struct note, task); }
 
 static _Atomic int total;
-static int last_number; /* loop thread */
+static int last_number; /* number of the last task that ran; accessed on the loop thread */
 static _Atomic int wrong;
 
 static void check_order(struct kl_task *t) {
@@ -44,6 +45,7 @@ static int reset(void **state) {
     return 0;
 }
 
+/* Checks that tasks run in posting order on the loop thread, whether they are posted singly or as a list. */
 static void tasks_run_in_order_on_the_loop(void **state) {
     struct kl_loop *l = kl_loop_new(3);
     assert_non_null(l);
@@ -54,7 +56,7 @@ static void tasks_run_in_order_on_the_loop(void **state) {
     for (int i = 0; i < N; i++) {
         notes[i] = (struct note){.task.run = check_order, .loop = l, .number = i};
     }
-    kl_loop_post(l, &notes[0].task); /* before it runs */
+    kl_loop_post(l, &notes[0].task); /* posted before the loop starts */
     assert_int_equal(kl_loop_start(l), KL_OK);
     for (int i = 1; i < N / 2; i++) {
         kl_loop_post(l, &notes[i].task);
@@ -63,7 +65,7 @@ static void tasks_run_in_order_on_the_loop(void **state) {
         notes[i].task.next = &notes[i + 1].task;
     }
     kl_loop_post_list(l, &notes[N / 2].task, &notes[N - 1].task, N / 2);
-    kl_loop_stop(l); /* what was posted before still runs */
+    kl_loop_stop(l); /* tasks that were posted before the stop still run */
     kl_loop_join(l);
     assert_int_equal(total, N);
     assert_int_equal(wrong, 0);
@@ -90,13 +92,13 @@ static void stop_before_run_returns_at_once(void **state) {
     kl_loop_stop(l);
     kl_loop_run_here(l);
     assert_int_equal(total, 1);
-    kl_loop_join(l); /* not started: nothing to join */
+    kl_loop_join(l); /* the loop has no thread of its own, so this does nothing */
     kl_loop_free(l);
     kl_loop_free(NULL);
     kl_loop_free(kl_loop_new(1));
 }
 
-/* A task that posts itself for ever must leave room for timers. */
+/* Posts itself again forever. This must not keep the loop from running timers. */
 static void repost(struct kl_task *t) {
     atomic_fetch_add(&total, 1);
     kl_loop_post(note_of(t)->loop, t);
@@ -126,7 +128,7 @@ static void free_closes_what_was_left_open(void **state) {
     assert_int_equal(uv_timer_init(kl_loop_uv(l), &timer), 0);
     assert_int_equal(uv_timer_start(&timer, on_timer, 1000000, 0), 0);
     assert_int_equal(kl_loop_start(l), KL_OK);
-    kl_loop_free(l); /* stops and joins too */
+    kl_loop_free(l); /* also stops and joins the loop */
 }
 
 static void foreign_uv_stop_does_not_end_the_loop(void **state) {
@@ -138,7 +140,8 @@ static void foreign_uv_stop_does_not_end_the_loop(void **state) {
     kl_loop_free(l);
 }
 
-/* Ping-pong: the last completion of one loop frees nothing under the feet of the other. */
+/* Passes a task back and forth between two loops. Used to check that freeing a loop right after the last task is safe
+ * for the other loop. */
 static void bounce(struct kl_task *t) {
     struct note *n = note_of(t);
     if (n->number-- == 0) {
@@ -149,6 +152,8 @@ static void bounce(struct kl_task *t) {
     kl_loop_post(pair[n->number % 2], t);
 }
 
+/* Stops and frees two loops as soon as the tasks that they exchange have finished, to expose races with late
+ * wake-ups. */
 static void shutdown_right_after_the_last_completion(void **state) {
     for (int round = 0; round < 300; round++) {
         struct kl_loop *pair[2] = {kl_loop_new(0), kl_loop_new(1)};
@@ -172,15 +177,15 @@ static void shutdown_right_after_the_last_completion(void **state) {
     }
 }
 
-/* Stands before libc's function of this name, to hold up a poster between its post and its
- * wake-up. */
+/* Set on a thread to delay it between posting a task and waking the loop. The delay is in eventfd_write below, which
+ * overrides the libc function. */
 static _Thread_local bool slow_poster;
 static _Atomic bool poster_waits, poster_left;
 
 int eventfd_write(int fd, eventfd_t n) {
     if (slow_poster) {
         atomic_store(&poster_waits, true);
-        usleep(50000); /* time for the loop to end, if it did not wait */
+        usleep(50000); /* long enough for the loop to be freed if it did not wait for this thread */
     }
     ssize_t written = write(fd, &n, sizeof(n));
     if (slow_poster) {
@@ -200,7 +205,8 @@ static void *post_once(void *arg) {
     return NULL;
 }
 
-/* The task runs and the loop is freed while its poster has yet to send the wake-up. */
+/* Checks that kl_loop_free waits for a posting thread that has not sent its wake-up yet, even if the task has already
+ * run. */
 static void free_waits_for_a_late_poster(void **state) {
     struct kl_loop *l = kl_loop_new(0);
     assert_int_equal(kl_loop_start(l), KL_OK);
@@ -223,7 +229,8 @@ struct later {
     struct kl_loop *loop;
     int ms, number;
 };
-static int order[8], n_order; /* loop thread */
+/* numbers of the delayed tasks in the order in which they ran; accessed on the loop thread */
+static int order[8], n_order;
 
 static void note_order(struct kl_task *t) {
     struct later *l = KL_CONTAINER_OF(t, struct later, d.task);
@@ -242,6 +249,7 @@ static void post_laters(struct kl_task *t) {
     kl_loop_take_back(all->loop, &all[6].d);
 }
 
+/* Checks that delayed tasks run in order of their due time, and that a cancelled task does not run. */
 static void delayed_tasks_run_when_they_are_due(void **state) {
     struct kl_loop *l = kl_loop_new(0);
     struct later all[7] = {{.d.task.run = post_laters, .loop = l}, {.ms = 30, .number = 2}, {.ms = 0, .number = 0},
@@ -252,7 +260,8 @@ static void delayed_tasks_run_when_they_are_due(void **state) {
     }
     kl_loop_post(l, &all[0].d.task);
     kl_loop_run_here(l);
-    assert_int_equal(n_order, 4); /* one is not waited for, one was taken back */
+    /* two tasks did not run: one was not due before the loop stopped, and one was cancelled */
+    assert_int_equal(n_order, 4);
     for (int i = 0; i < 4; i++) {
         assert_int_equal(order[i], i);
     }

@@ -1,4 +1,4 @@
-/* Mailboxes: order, capacity, wake-ups, closing, many threads. */
+/* Tests mailboxes: order, capacity, wake-ups, closing and concurrent use. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -17,6 +17,7 @@ struct item {
 
 static struct item *item_of(struct kl_task *t) { return KL_CONTAINER_OF(t, struct item, task); }
 
+/* Checks FIFO order, and that a full mailbox rejects kl_mailbox_post but accepts kl_mailbox_post_always. */
 static void order_and_capacity(void **state) {
     struct kl_mailbox m;
     struct item items[5] = {0};
@@ -48,6 +49,7 @@ static int wakes;
 
 static void count_wake(void *ctx) { (*(int *)ctx)++; }
 
+/* Checks that the wake callback runs only when a post makes an empty mailbox nonempty. */
 static void wake_only_when_it_was_empty(void **state) {
     struct kl_mailbox m;
     struct kl_task t[6] = {0};
@@ -106,6 +108,7 @@ static void *wait_for_ever(void *arg) { return kl_mailbox_wait(arg, 1, -1); }
 
 static void *wait_for_very_long(void *arg) { return kl_mailbox_wait(arg, 1, INT64_MAX); }
 
+/* Checks that three waiting threads all return when two tasks are posted and the mailbox is closed. */
 static void waiters_wake_up(void **state) {
     for (int round = 0; round < 100; round++) {
         struct kl_mailbox m;
@@ -116,7 +119,7 @@ static void waiters_wake_up(void **state) {
         assert_int_equal(pthread_create(&threads[1], NULL, wait_for_very_long, &m), 0);
         assert_int_equal(pthread_create(&threads[2], NULL, wait_for_ever, &m), 0);
         if (round % 2) {
-            usleep(200); /* in half of the rounds they wait by then */
+            usleep(200); /* in half of the rounds, give the threads time to start waiting */
         }
         if (round % 4 < 2) {
             t[0].next = &t[1];
@@ -125,7 +128,8 @@ static void waiters_wake_up(void **state) {
             assert_int_equal(kl_mailbox_post(&m, &t[0]), KL_OK);
             assert_int_equal(kl_mailbox_post(&m, &t[1]), KL_OK);
         }
-        while (round % 3) { /* or the close comes while tasks are still inside */
+        while (round % 3) {
+            /* in two of three rounds, wait until the mailbox is empty; otherwise close it while it may hold tasks */
             pthread_mutex_lock(&m.lock);
             bool done = m.count == 0;
             pthread_mutex_unlock(&m.lock);
@@ -150,6 +154,7 @@ enum { PRODUCERS = 4, EACH = 20000 };
 static struct item all_items[PRODUCERS][EACH];
 static struct kl_mailbox busy;
 
+/* Producer thread: posts its items in order, singly or in lists of three, and retries while the mailbox is full. */
 static void *produce(void *arg) {
     struct item *items = arg;
     int i = 0;
@@ -168,6 +173,7 @@ static void *produce(void *arg) {
     return NULL;
 }
 
+/* Checks that the tasks of each of several concurrent producers arrive in order. */
 static void each_producer_stays_in_order(void **state) {
     kl_mailbox_init(&busy, 64);
     pthread_t threads[PRODUCERS];

@@ -1,4 +1,5 @@
-/* Pools: lazy start, states of threads, everything queued runs, overload, failing to start. */
+/* Tests thread pools: lazy start, per-thread state, draining the queue, overload, fairness and failures to start
+ * threads. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -52,6 +53,7 @@ static int reset(void **state) {
     return 0;
 }
 
+/* Checks that threads start only at the first post, and that freeing the pool first runs all queued tasks. */
 static void starts_late_and_finishes_everything(void **state) {
     unsigned base = 100;
     struct kl_pool_options options = {.name = "test",
@@ -78,6 +80,7 @@ static void starts_late_and_finishes_everything(void **state) {
     kl_pool_free(NULL);
 }
 
+/* Checks that a post to a full queue fails with KL_E_OVERLOADED, and that all accepted tasks run. */
 static void a_full_pool_says_so(void **state) {
     struct kl_pool *p =
         kl_pool_new(&(struct kl_pool_options){.name = "a-long-name-of-a-pool", .threads = 1, .capacity = 2});
@@ -90,7 +93,7 @@ static void a_full_pool_says_so(void **state) {
         posted += rc == KL_OK;
     }
     assert_int_equal(rc, KL_E_OVERLOADED);
-    assert_in_range(posted, 2, 3); /* two queued, and one that the thread may have taken */
+    assert_in_range(posted, 2, 3); /* two are queued, and the thread may already have taken a third */
     assert_in_range(kl_pool_queued(p), 1, 2);
     atomic_store(&gate_open, true);
     kl_pool_free(p);
@@ -111,7 +114,8 @@ static void open_gate(struct kl_task *t) {
     atomic_fetch_add(&ran, 1);
 }
 
-/* With one thread the second task would never run. */
+/* Checks that spare threads run queued tasks while other tasks are blocked. With only one thread, this test would
+ * deadlock. */
 static void others_go_on_while_one_waits(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 2, .capacity = 10});
     struct kl_task tasks[4] = {
@@ -121,7 +125,7 @@ static void others_go_on_while_one_waits(void **state) {
     }
     kl_pool_free(p);
     assert_int_equal(ran, 4);
-    kl_pool_wait_begin(); /* no thread of a pool: nothing happens */
+    kl_pool_wait_begin(); /* does nothing outside a pool thread */
     kl_pool_wait_end();
 }
 
@@ -135,7 +139,7 @@ static void wait_within_wait(struct kl_task *t) {
     atomic_fetch_add(&ran, 1);
 }
 
-/* A turn that the inner wait kept would be the pool's only one. */
+/* Checks that waits can be nested. If the inner wait leaked a slot, the pool would lose its only one. */
 static void waits_nest(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 1, .capacity = 10});
     struct kl_task tasks[2] = {{.run = wait_within_wait}, {.run = only_count}};
@@ -146,11 +150,11 @@ static void waits_nest(void **state) {
     kl_pool_free(p);
 }
 
-/* ---- turns between owners ---- */
+/* ---- fair scheduling between owners ---- */
 
 struct owned {
     struct kl_turn turn;
-    int place; /* in the order of those that ran */
+    int place; /* position of this task in the execution order */
 };
 static _Atomic int places;
 
@@ -158,6 +162,7 @@ static void take_place(struct kl_task *t) {
     KL_CONTAINER_OF(t, struct owned, turn.task)->place = atomic_fetch_add(&places, 1);
 }
 
+/* Checks that the two tasks of one owner alternate with the 50 tasks that another owner queued earlier. */
 static void owners_take_turns(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .capacity = 100});
     struct kl_task gate = {.run = wait_for_gate};
@@ -182,7 +187,8 @@ static void wait_and_leave(struct kl_task *t) {
     }
 }
 
-/* Long tasks of one owner fill all threads; those of others run beside them, and his own late one ends. */
+/* Checks that the tasks of other owners still run, including one whose deadline has expired, while long tasks occupy
+ * all threads. */
 static void long_tasks_stop_nobody_else(void **state) {
     struct kl_pool *p =
         kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 2, .spare = 2, .share = 2, .capacity = 100});
@@ -196,7 +202,8 @@ static void long_tasks_stop_nobody_else(void **state) {
     while (atomic_load(&ran) < 1) {
         sched_yield();
     }
-    assert_int_equal(kl_pool_queued(p), 1); /* his third waits for his own */
+    /* the third task of owner 1 waits, because that owner has reached its share */
+    assert_int_equal(kl_pool_queued(p), 1);
     late.owner = 4;
     assert_int_equal(kl_pool_post_turn(p, &late), KL_OK);
     while (atomic_load(&ran) < 2) {
@@ -240,6 +247,7 @@ static void *post_many(void *arg) {
     return NULL;
 }
 
+/* Checks that several threads can race to make the first post, which starts the pool. */
 static void several_threads_make_the_first_post(void **state) {
     static struct poster posters[4];
     for (int round = 0; round < 20; round++) {
@@ -263,12 +271,12 @@ static void threads_that_cannot_be_started(void **state) {
     kl_fault_set("os.thread.start:1+");
     assert_int_equal(kl_pool_post(p, &t), KL_E_OVERLOADED);
     kl_fault_set("os.thread.start:2");
-    assert_int_equal(kl_pool_post(p, &t), KL_OK); /* with one of the two threads */
+    assert_int_equal(kl_pool_post(p, &t), KL_OK); /* succeeds although only one of the two threads starts */
     kl_pool_free(p);
     assert_int_equal(ran, 1);
 }
 
-/* ---- threads that end slowly ---- */
+/* ---- threads that are slow to exit ---- */
 
 static void end_when_open(void *state) {
     atomic_fetch_add(&deinits, 1);
@@ -276,7 +284,7 @@ static void end_when_open(void *state) {
 }
 
 static void end_slowly(void *state) {
-    usleep(400000); /* longer than the keeper stays awake for nothing */
+    usleep(400000); /* longer than the monitor thread stays awake when the pool is idle */
     atomic_fetch_add(&deinits, 1);
 }
 
@@ -288,12 +296,13 @@ static void run_long(struct kl_task *t) {
 
 static bool comes_to(const _Atomic int *what, int to) {
     for (int i = 0; i < 5000 && atomic_load(what) < to; i++) {
-        usleep(1000); /* between two looks */
+        usleep(1000); /* polling interval */
     }
     return atomic_load(what) >= to;
 }
 
-/* The only thread ran long and ends: while it does, or after that, the next task is run nevertheless. */
+/* Checks that a task runs if it is posted during or after the slow exit of the pool's only thread, which exits because
+ * it ran a long task. */
 static void runs_after_a_slow_end(void (*end)(void *state), useconds_t then) {
     struct kl_pool *p = kl_pool_new(
         &(struct kl_pool_options){.name = "p", .threads = 1, .spare = 2, .capacity = 10, .thread_deinit = end});

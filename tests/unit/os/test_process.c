@@ -1,4 +1,4 @@
-/* What the operating system says of this process. */
+/* Tests the process metrics and memory limits that are read from the operating system. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -22,6 +22,7 @@ static void figures(void **state) {
     assert_true(kl_process_cpu_us() > 0);
 }
 
+/* Checks that the memory limit is at most the machine's memory, and that it honors RLIMIT_DATA. */
 static void memory_limit(void **state) {
     (void)state;
     struct kl_process_figures p;

@@ -1,4 +1,4 @@
-/* Zip archives, judged by unzip: stored and deflated files, and the larger format. */
+/* Tests the ZIP writer by extracting its output with unzip: stored and deflated files, and the ZIP64 format. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -23,6 +23,8 @@ static int remove_folder(void **state) {
     return kl_dir_remove(FOLDER) != KL_OK;
 }
 
+/* Writes an archive with a generated, deflated text file and a copy of this executable. Returns the first error, or
+ * KL_OK. */
 static enum kl_rc write_archive(uint64_t zip64_from, struct kl_err *err) {
     const struct kl_zip_options o = {.now_us = 1700000000000000, .zip64_from = zip64_from};
     struct kl_zip *z;
@@ -69,7 +71,7 @@ static void failures(void **state) {
         assert_int_equal(unlink(FOLDER "/a.zip"), 0);
     }
     assert_int_equal(write_archive(0, &err), KL_OK);
-    assert_int_equal(write_archive(0, &err), KL_E_IO); /* there is one */
+    assert_int_equal(write_archive(0, &err), KL_E_IO); /* the archive already exists */
     assert_non_null(strstr(err.msg, "File exists"));
 }
 

@@ -1,4 +1,4 @@
-/* The table of advisory locks, on a clock of the test's own: order, deadlocks, leases and new leaders. */
+/* Tests the advisory lock table with simulated time: wait order, deadlocks, leases and leader changes. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -13,12 +13,13 @@ static struct kl_advisory *table;
 static int64_t now_ms, led_since_ms;
 static uint64_t number;
 
-/* A letter is a key; a capital one is exclusive. */
+/* Returns the lock that a letter stands for: the letter is the key, uppercase is exclusive and lowercase is shared. */
 static struct kl_advisory_lock lock_of(char c) {
     return (struct kl_advisory_lock){.n_keys = 1, .key = {(uint8_t)tolower(c)}, .shared = islower(c) != 0};
 }
 
-/* wanted 0: it only says what it holds. Through the codec. */
+/* Encodes and decodes a claim, submits it, and returns the decision. If `wanted` is 0, the claim only reports the locks
+ * in `held`. */
 static enum kl_advisory_answer claim(uint64_t holder, const char *held, char wanted) {
     struct kl_advisory_lock locks[8];
     struct kl_buf bytes = {0};
@@ -51,13 +52,13 @@ static void waiters_are_served_in_order(void **state) {
     CLAIM(1, "", 'a', GRANTED);
     CLAIM(2, "", 'A', BUSY);
     CLAIM(3, "", 'a', BUSY);
-    CLAIM(1, "a", 'A', GRANTED); /* a holder passes those that wait for it */
+    CLAIM(1, "a", 'A', GRANTED); /* a holder can upgrade ahead of the sessions that wait for its lock */
     CLAIM(1, "", 0, GRANTED);
     CLAIM(3, "", 'a', BUSY);
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(2, "", 0, GRANTED);
     CLAIM(3, "", 'a', GRANTED);
-    CLAIM(3, "", 'a', GRANTED); /* the answer was lost */
+    CLAIM(3, "", 'a', GRANTED); /* a repeated claim, as after a lost response, is granted again */
     CLAIM(3, "", 0, GRANTED);
     CLAIM(1, "", 'A', GRANTED);
 }
@@ -81,7 +82,7 @@ static void a_silent_holder_loses_its_locks_after_its_lease(void **state) {
     now_ms += KL_ADVISORY_KEPT_MS - KL_ADVISORY_LEASE_MS;
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(1, "A", 0, LOST);
-    number -= 3; /* a release that was overtaken */
+    number -= 3; /* simulate a delayed release that is older than the holder's latest claim */
     CLAIM(2, "", 0, UNHEARD);
     CLAIM(3, "", 'A', BUSY);
 }

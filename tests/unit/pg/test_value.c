@@ -1,4 +1,5 @@
-/* Binary forms that no driver sends, and what errors tell. tests/it/pg_types.test.ts asks PostgreSQL for the others. */
+/* Tests binary values that no driver sends, and the fields that are extracted from error messages. Ordinary values are
+ * compared with PostgreSQL in tests/it/pg_types.test.ts. */
 #include "../types/support.h"
 #include "pg/value.h"
 
@@ -23,8 +24,9 @@ static void reads_as(unsigned pg, const char *hex, const char *wants) {
 #define INT4_ARRAY                                                                                                     \
     "00000001"                                                                                                         \
     "00000000"                                                                                                         \
-    "00000017" /* one dimension */
+    "00000017" /* header of a one-dimensional int4 array without NULLs */
 
+/* Checks that malformed or out-of-range binary values are rejected with the right SQLSTATE. */
 static void test_hostile_bytes_are_refused(void **state) {
     static const struct {
         unsigned pg;
@@ -45,10 +47,10 @@ static void test_hostile_bytes_are_refused(void **state) {
         {KL_PG_TIMESTAMP, "7fffffffffffffff", "22008"},
         {KL_PG_TIMESTAMPTZ, "8000000000000000", "22008"},
         {KL_PG_TIME, "ffffffffffffffff", "22008"},
-        {KL_PG_INET, "0221000401020304", "22P03"},        /* /33 */
+        {KL_PG_INET, "0221000401020304", "22P03"},        /* a prefix length of 33 */
         {KL_PG_INET, "022000ff01020304", "22P03"},        /* an address of 255 bytes */
-        {KL_PG_NUMERIC, "ffff000000000000", "22P03"},     /* 65,535 groups, and none follows */
-        {KL_PG_NUMERIC, "00010000000000002710", "22P03"}, /* a group of 10,000 */
+        {KL_PG_NUMERIC, "ffff000000000000", "22P03"},     /* declares 65,535 digit groups, but has none */
+        {KL_PG_NUMERIC, "00010000000000002710", "22P03"}, /* a digit group with the value 10,000 */
         {KL_PG_NUMERIC, "00017fff000000000001", "22003"}, /* 1e131068 */
         {KL_PG_NUMERIC, "00010009000000000064", "22003"}, /* 1e38 */
         {KL_PG_NUMERIC, "00000000c0000000", "0A000"},     /* NaN */
@@ -58,7 +60,7 @@ static void test_hostile_bytes_are_refused(void **state) {
         {KL_PG_INT4 | KL_PG_ARRAY, INT4_ARRAY "00000001000000017fffffff", "22P03"},
         {KL_PG_INT4 | KL_PG_ARRAY, INT4_ARRAY "0000000100000001fffffffe", "22P03"},
         {KL_PG_INT4 | KL_PG_ARRAY, INT4_ARRAY "000000000000000100", "22P03"},
-        {KL_PG_INT4 | KL_PG_ARRAY, "0000000000000000000003ef", "22P03"}, /* its elements are arrays */
+        {KL_PG_INT4 | KL_PG_ARRAY, "0000000000000000000003ef", "22P03"}, /* the element type is an array type */
         {KL_PG_INT4 | KL_PG_ARRAY, "ffffffff00000000000000170000000000000001", "22P03"},
     };
     for (size_t i = 0; i < KL_LEN(bad); i++) {
@@ -70,13 +72,14 @@ static void test_hostile_bytes_are_refused(void **state) {
     }
 }
 
+/* Checks that valid but unusual binary values are read correctly. */
 static void test_unusual_bytes_are_read(void **state) {
     reads_as(KL_PG_NUMERIC,
         "0003000100000002"
         "0000"
         "0001"
         "04d2",
-        "1.12"); /* a zero in front, digits past the scale */
+        "1.12"); /* has a leading zero group, and digits beyond the scale */
     reads_as(KL_PG_NUMERIC,
         "0001800040000002"
         "0001",

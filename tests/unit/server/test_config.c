@@ -1,8 +1,8 @@
-/* Configuration: the table, its layers, every kind of refusal, and the sample file that is made
- * from the table.
+/* Tests the configuration: defaults, the precedence of file, environment and command line, all kinds of invalid
+ * settings, and the sample file that is generated from the key table.
  *
- * docs/server.toml.example must be what sample() writes: after a change of api/config.def run this
- * program with KL_WRITE_SAMPLE=1 once and commit the result. */
+ * docs/server.toml.example must equal the output of sample(). After changing api/config.def, run this program once with
+ * KL_WRITE_SAMPLE=1 and commit the result. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -25,7 +25,8 @@ static void write_file(const char *path, const char *text, size_t len) {
     assert_int_equal(chmod(path, 0600), 0);
 }
 
-/* toml NULL: no file. env: NULL or a NULL-terminated array. */
+/* Loads a configuration. `toml` is the content of the file, or NULL for no file. `env` is NULL or a NULL-terminated
+ * array. */
 static enum kl_rc load(const char *toml, char *const *env, struct kl_config *ret, struct kl_err *err) {
     struct kl_config_source source = {.file = toml != NULL ? FILE_PATH : NULL, .env = env};
     if (toml != NULL) {
@@ -42,7 +43,7 @@ static void load_ok(const char *toml, char *const *env, struct kl_config *ret) {
     }
 }
 
-/* The message must hold each of the parts. */
+/* Checks that loading fails with a message that contains both `part1` and `part2`. */
 static void expect_error(const char *toml, char *const *env, const char *part1, const char *part2) {
     struct kl_config config;
     struct kl_err err = {0};
@@ -64,6 +65,7 @@ static bool warned(const struct kl_config *c, const char *part) {
     return false;
 }
 
+/* Checks the defaults that apply without a file or environment variables. */
 static void test_defaults(void **state) {
     struct kl_config c;
     load_ok(NULL, NULL, &c);
@@ -88,6 +90,7 @@ static void test_defaults(void **state) {
     kl_config_deinit(&c);
 }
 
+/* Checks that the default memory budgets scale with the available memory. */
 static void test_little_memory(void **state) {
     struct kl_config_source source = {.file = FILE_PATH, .memory_bytes = (uint64_t)1 << 30};
     struct kl_config c;
@@ -97,11 +100,11 @@ static void test_little_memory(void **state) {
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
     assert_int_equal(c.storage_resident_bytes, 128 << 20);
     assert_int_equal(c.execution_query_memory_bytes, 128 << 20);
-    assert_int_equal(c.storage_row_cache_bytes, 64 << 20); /* as it was set */
+    assert_int_equal(c.storage_row_cache_bytes, 64 << 20); /* an explicit setting is not scaled */
     kl_config_deinit(&c);
     source.memory_bytes = 64 << 20;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_int_equal(c.execution_query_memory_bytes, 32 << 20); /* its least */
+    assert_int_equal(c.execution_query_memory_bytes, 32 << 20); /* the minimum of this setting */
     kl_config_deinit(&c);
     source.memory_bytes = (uint64_t)64 << 30;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
@@ -110,7 +113,7 @@ static void test_little_memory(void **state) {
     kl_config_deinit(&c);
 }
 
-/* The order in which the server's own enums and the table's choices stand. */
+/* Checks that the choices of enum keys are in the same order as the corresponding C enums. */
 static void test_enum_places(void **state) {
     static const struct {
         const char *toml;
@@ -133,6 +136,7 @@ static void test_enum_places(void **state) {
     }
 }
 
+/* Checks that the environment overrides the file, and that the command line overrides both. */
 static void test_layers(void **state) {
     char *env[] = {"PATH=/bin", "KALAMDB_SERVER_PORT=9001", "KALAMDB_TRUSTED_PROXY_RANGES=::1",
         "KALAMDB_JWT_EXPIRY_HOURS=", "KALAMDB_SECURITY_TRUSTED_PROXY_RANGES= 10.0.0.0/8 ,192.168.1.1",
@@ -175,6 +179,7 @@ static void test_listen_refused(void **state) {
     }
 }
 
+/* Checks the errors for unknown keys, wrong types, syntax errors and unreadable files. */
 static void test_file_refused(void **state) {
     expect_error("[server]\nport = 99999", NULL, "test_config.toml:2: server.port = 99999", "from 0 to 65535");
     expect_error("[server]\nport = '80'", NULL, ":2: server.port = a string", "must be an integer");
@@ -216,10 +221,11 @@ static void test_variables_refused(void **state) {
     expect_error(NULL, (char *[]){"KALAMDB_NODE_ID=0", NULL}, "KALAMDB_NODE_ID", "from 1 to 1023");
     expect_error(
         NULL, (char *[]){"KALAMDB_TRUSTED_PROXY_RANGES=10.0.0.0/33", NULL}, "KALAMDB_TRUSTED_PROXY_RANGES", "CIDR");
-    /* a bad value in the file is an error even where a variable hides it */
+    /* an invalid value in the file is an error even if a variable overrides it */
     expect_error("[server]\nport = -1", (char *[]){"KALAMDB_SERVER_PORT=80", NULL}, ":2: server.port", "");
 }
 
+/* Checks that keys and variables that have no effect produce warnings instead of errors. */
 static void test_ignored(void **state) {
     struct kl_config c;
     char *env[] = {"KALAMDB_PG_AUTH_TOKEN=x", "KALAMDB_JWT_SECRT=x", "KALAMDB_URL=http://x", NULL};
@@ -244,6 +250,8 @@ static void test_ignored(void **state) {
     kl_config_deinit(&c);
 }
 
+/* Checks the validation that follows loading: dependencies between keys, and the format of hosts, origins and
+ * ranges. */
 static void test_checks_together(void **state) {
     expect_error("[limits]\nmax_query_limit = 10\ndefault_query_limit = 20", NULL, ":3: limits.default_query_limit",
         "20 is above");
@@ -278,6 +286,7 @@ static void test_checks_together(void **state) {
     kl_config_deinit(&c);
 }
 
+/* Checks that a weak JWT secret is an error if other machines can reach the server, and only a warning on loopback. */
 static void test_secret(void **state) {
     static const char *const far[] = {
         "0.0.0.0", "::", "192.168.0.1", "example.com", "::ffff:127.0.0.1", "127.0.0.1.example.com"};
@@ -318,7 +327,8 @@ static void test_secret(void **state) {
     kl_config_deinit(&c);
 }
 
-/* Whoever comes first makes it, the others find it. */
+/* Checks that the first load generates the secret file and later loads reuse it, and that an invalid file is
+ * rejected. */
 static void test_secret_file(void **state) {
     static const char path[] = FILE_PATH ".secret";
     static char *const env[] = {"KALAMDB_JWT_SECRET_FILE=" FILE_PATH ".secret", "KALAMDB_SERVER_HOST=0.0.0.0", NULL};
@@ -344,7 +354,8 @@ static void test_secret_file(void **state) {
     expect_error("auth.jwt_secret_file = '/nowhere/secret'", NULL, "/nowhere/secret", "cannot be made");
 }
 
-/* One list for all servers: each finds itself in it. */
+/* Checks that a server takes its own addresses from the peer list, which is the same on all servers, unless they are
+ * set explicitly. */
 static void test_own_peer(void **state) {
     static char *const env[] = {
         "KALAMDB_NODE_ID=2", "KALAMDB_CLUSTER_PEERS=1@a:1@http://a:2;2@b:3@http://b:4;3@c:5@http://c:6", NULL};
@@ -359,6 +370,8 @@ static void test_own_peer(void **state) {
     kl_config_deinit(&c);
 }
 
+/* Checks that secrets never appear in errors or displayed settings, and that a world-readable file with a secret causes
+ * a warning. */
 static void test_secrets_stay_hidden(void **state) {
     struct kl_config c;
     struct kl_err err = {0};
@@ -410,6 +423,7 @@ static enum kl_rc parse_args(const char *line, struct kl_config_args *ret, struc
     return kl_config_args_parse(argc, argv, ret, err);
 }
 
+/* Checks parsing of valid and invalid command lines. */
 static void test_args(void **state) {
     static const char *const bad[] = {
         "x y", "--nothing", "--data", "--data=", "--data a --data b", "--help=1", "-x", "--"};
@@ -433,6 +447,7 @@ static void test_args(void **state) {
     }
 }
 
+/* Checks that --help lists every key and its environment variable. */
 static void test_help_is_complete(void **state) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
@@ -452,6 +467,7 @@ static void test_help_is_complete(void **state) {
     kl_buf_deinit(&b);
 }
 
+/* Checks that the default configuration file is server.toml, with config.toml as the fallback. */
 static void test_find_file(void **state) {
     char path[1024], before[1024];
     assert_non_null(getcwd(before, sizeof(before)));
@@ -474,6 +490,7 @@ static void test_find_file(void **state) {
 
 /* ---- the sample file ---- */
 
+/* Appends the default value of a key in TOML syntax. */
 static void sample_value(struct kl_buf *b, const struct kl_config_key *key) {
     const char *at = key->def;
     switch (key->type) {
@@ -495,6 +512,8 @@ static void sample_value(struct kl_buf *b, const struct kl_config_key *key) {
     }
 }
 
+/* Appends a key with its default, preceded by comments with its description, allowed values and environment
+ * variable. */
 static void sample_key(struct kl_buf *b, const struct kl_config_key *key, const char *name) {
     if (key->doc[0] != '\0') {
         kl_buf_printf(b, "# %s\n", key->doc);
@@ -512,6 +531,7 @@ static void sample_key(struct kl_buf *b, const struct kl_config_key *key, const 
     kl_buf_puts(b, "\n\n");
 }
 
+/* Generates the contents of docs/server.toml.example. */
 static void sample(struct kl_buf *b) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
@@ -542,6 +562,7 @@ static void read_whole(const char *path, struct kl_buf *b) {
     fclose(f);
 }
 
+/* Checks that docs/server.toml.example is up to date, and that loading it yields the defaults without warnings. */
 static void test_sample(void **state) {
     static const char path[] = KL_SOURCE_DIR "/docs/server.toml.example";
     struct kl_buf want, got;
@@ -576,7 +597,7 @@ static void test_sample(void **state) {
     kl_buf_deinit(&got);
 }
 
-/* Each bound of each number: the bound itself is in, one beyond is out. */
+/* Checks that every integer key accepts its minimum and maximum, and rejects the values just outside them. */
 static void test_bounds(void **state) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
@@ -591,7 +612,8 @@ static void test_bounds(void **state) {
             struct kl_err err = {0};
             snprintf(toml, sizeof(toml), "%s = %lld", keys[i].key, (long long)values[j]);
             enum kl_rc rc = load(toml, NULL, &c, &err);
-            bool outside = strstr(err.msg, "must be from") != NULL; /* else refused beside another key's default */
+            /* a value in range can still conflict with another key's default */
+            bool outside = strstr(err.msg, "must be from") != NULL;
             assert_true(outside == (j == 0 || j == 3));
             if (rc == KL_OK) {
                 kl_config_deinit(&c);

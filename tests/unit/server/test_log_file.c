@@ -1,4 +1,4 @@
-/* The log file read back: what the log writes, in both formats, and lines that nobody wrote. */
+/* Tests reading the log file: lines that the logger writes in both formats, and malformed lines. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -46,6 +46,8 @@ static struct found *read_file(const char *path, enum kl_rc want) {
     return f;
 }
 
+/* Writes log lines in the text and JSON formats and reads them back. Also checks that the callback can stop the
+ * read. */
 static void round_trip(void **state) {
     (void)state;
     for (int json = 0; json < 2; json++) {
@@ -86,6 +88,8 @@ static void write_file(const char *path, const char *bytes, size_t n) {
     fclose(f);
 }
 
+/* Checks that a line in neither format is returned as a plain message, and that empty and non-UTF-8 lines are
+ * skipped. */
 static void odd_lines(void **state) {
     (void)state;
     static const char bytes[] = "plain\n\n{\"message\":5}\n{\"message\":\"no level\"}\n{broken\nT INFO x\nT NOISE x "
@@ -106,10 +110,11 @@ static void odd_lines(void **state) {
     free(path);
 }
 
+/* Checks that a missing file yields no lines, and that only the last KL_LOG_FILE_BYTES of a large file are read. */
 static void none_and_much(void **state) {
     (void)state;
     char *path = path_of("much.log");
-    struct found *f = read_file(path, KL_OK); /* there is none */
+    struct found *f = read_file(path, KL_OK); /* the file does not exist yet */
     assert_int_equal(f->n, 0);
     free(f);
     struct kl_buf b = {0};
@@ -120,7 +125,7 @@ static void none_and_much(void **state) {
     f = read_file(path, KL_OK);
     assert_in_range(f->n, KL_LOG_FILE_BYTES / 2100, KL_LOG_FILE_BYTES / 2000);
     for (size_t i = 0; i < f->n; i++) {
-        assert_string_equal(f->lines[i].level, "INFO"); /* none begins in the middle */
+        assert_string_equal(f->lines[i].level, "INFO"); /* the partial line at the start of the window was skipped */
     }
     kl_buf_deinit(&b);
     free(f);

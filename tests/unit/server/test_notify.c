@@ -1,4 +1,4 @@
-/* What a service manager hears. */
+/* Tests the notifications that the server sends to a service manager through $NOTIFY_SOCKET. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,7 +12,8 @@
 #include <unistd.h>
 #include "server/server.h"
 
-/* name: of the socket, as in $NOTIFY_SOCKET. */
+/* Binds a datagram socket to `name`, which has the format of $NOTIFY_SOCKET, and checks that it receives a
+ * notification. */
 static void hears(const char *name) {
     struct sockaddr_un at = {.sun_family = AF_UNIX};
     socklen_t len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + strlen(name));

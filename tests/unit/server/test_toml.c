@@ -1,4 +1,4 @@
-/* The TOML parser: what it hands out, what it refuses and where, limits, damaged texts. */
+/* Tests the TOML parser: parsed values, errors and their positions, limits and corrupt input. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* Writes a line for each value: "3 server.port=80". */
+/* Appends a line such as "3 server.port=80" for each value, starting with the value's line number. */
 static enum kl_rc note_value(void *ctx, const char *path, const struct kl_toml *v) {
     struct kl_buf *out = ctx;
     kl_buf_printf(out, "%d %s", v->line, path);
@@ -79,6 +79,7 @@ static void expect_refusal(const char *source, int line, int column) {
     kl_buf_deinit(&out);
 }
 
+/* Checks that invalid or unsupported syntax is rejected with the right line and column. */
 static void test_refusals(void **state) {
     static const char *const values[] = {"", "0x1F", "tru", "True", "word", "1979-05-27", "07:32:00", "{a = 1}",
         "\"\"\"x\"\"\"", "'''x'''", "nan", "inf", ".", ":"};
@@ -97,7 +98,7 @@ static void test_refusals(void **state) {
     expect_refusal("v = ['a',,]", 1, 10);
     expect_refusal("v = ['a',\n", 2, 1);
     expect_refusal("\xC3\xBC = 1", 1, 1);
-    expect_refusal("a = '\xC3\xBC' x", 1, 9); /* columns count characters */
+    expect_refusal("a = '\xC3\xBC' x", 1, 9); /* columns count characters, not bytes */
     expect_refusal("[a", 1, 3);
     expect_refusal("[[a]", 1, 4);
     expect_refusal("[]", 1, 2);
@@ -107,6 +108,7 @@ static void test_refusals(void **state) {
     expect_refusal("[a] b = 1", 1, 5);
 }
 
+/* Checks the limits on array length and file size, and that invalid UTF-8 and NUL bytes are rejected. */
 static void test_limits(void **state) {
     struct kl_buf b = {0}, out = {0};
     kl_buf_puts(&b, "a = [");
@@ -127,13 +129,14 @@ static void test_limits(void **state) {
     kl_buf_deinit(&out);
 }
 
-/* A valid text that is cut anywhere, or has two bytes changed, must never crash and never lose an error's position. */
+/* Parses a valid document that is truncated at every position, or has two random bytes changed. The parser must not
+ * crash, and every error must have a position. */
 static void test_damaged(void **state) {
     static const char text[] = "t = \"a\\\\\" # c\n[a.b]\nx = ['1', \"2\",\n '3']\nd = 12_3\n'k'.m = true\n";
     uint64_t x = 20240131;
     for (size_t round = 0; round < 20000; round++) {
         size_t len = KL_MIN(round, sizeof(text) - 1);
-        char *copy = malloc(len + 1); /* exact, for the sanitizer */
+        char *copy = malloc(len + 1); /* a tight allocation lets the sanitizer detect reads past the end */
         struct kl_buf out = {0};
         struct kl_err err = {0};
         memcpy(copy, text, len);

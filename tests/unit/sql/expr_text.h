@@ -1,10 +1,12 @@
-/* For tests of the expression module: a small parser of SQL expressions onto the builder, so that a
- * case can be written as text and the same text be given to PostgreSQL. No names but columns of the
- * test, no subqueries.
+/* A small SQL expression parser for tests of the expression module. It calls the expression builder directly, so that a
+ * test case can be written as text and the same text can be run in PostgreSQL. It supports no subqueries, and the only
+ * column names are those that the test declares.
  *
- * Literals become constants, parameters (with derived values, as the binder makes them) or, where
- * they have a type, slots of a row: the three ways in which a value reaches an expression must
- * agree. */
+ * Depending on the mode, literals become constants, parameters (with derived values, as the binder creates them) or, if
+ * they have a type, row slots. All three modes must produce the same result.
+ *
+ * The parsing functions advance `p->at`, store the expression in `*ret`, and return the builder's error, if any. A
+ * syntax error in the test's text aborts the process. */
 #ifndef TEST_EXPR_TEXT_H
 #define TEST_EXPR_TEXT_H
 
@@ -32,6 +34,7 @@ struct parser {
     unsigned n_params, n_slots;
 };
 
+/* Parses a complete expression. Declared here because the grammar is recursive. */
 static enum kl_rc parse_or(struct parser *p, struct kl_expr **ret);
 
 #define P_TRY(x)                                                                                                       \
@@ -42,6 +45,7 @@ static enum kl_rc parse_or(struct parser *p, struct kl_expr **ret);
         }                                                                                                              \
     } while (0)
 
+/* Builder callback: adds a parameter whose value is parameter `param` cast to the type `to`, and stores its index. */
 static inline enum kl_rc test_derive(
     void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err) {
     struct parser *p = ctx;
@@ -50,12 +54,14 @@ static inline enum kl_rc test_derive(
     return KL_OK;
 }
 
+/* Skips whitespace. */
 static inline void spaces(struct parser *p) {
     while (isspace((unsigned char)*p->at)) {
         p->at++;
     }
 }
 
+/* Consumes the symbol `s` if it comes next, and returns whether it did. */
 static inline bool sym(struct parser *p, const char *s) {
     spaces(p);
     if (strncmp(p->at, s, strlen(s)) != 0) {
@@ -65,12 +71,14 @@ static inline bool sym(struct parser *p, const char *s) {
     return true;
 }
 
+/* Returns whether the keyword `word` comes next, ignoring case, without consuming it. */
 static inline bool peek_word(struct parser *p, const char *word) {
     spaces(p);
     size_t n = strlen(word);
     return strncasecmp(p->at, word, n) == 0 && !isalnum((unsigned char)p->at[n]) && p->at[n] != '_';
 }
 
+/* Consumes the keyword `w` if it comes next, and returns whether it did. */
 static inline bool word(struct parser *p, const char *w) {
     if (!peek_word(p, w)) {
         return false;
@@ -79,11 +87,13 @@ static inline bool word(struct parser *p, const char *w) {
     return true;
 }
 
+/* Prints the position of a syntax error and aborts. Never returns. */
 static inline enum kl_rc bad(struct parser *p) {
     fprintf(stderr, "test text not understood at: %s\n", p->at);
     abort();
 }
 
+/* Builds a constant, parameter or slot for a literal value, depending on the parser's mode. */
 static inline enum kl_rc literal(struct parser *p, struct kl_val v, struct kl_expr **ret) {
     bool untyped = v.flags & KL_VAL_UNKNOWN || v.type == KL_T_NULL;
     struct kl_type t = {
@@ -99,6 +109,7 @@ static inline enum kl_rc literal(struct parser *p, struct kl_val v, struct kl_ex
     return kl_expr_param(&p->b, p->n_params++, t, ret, &p->err);
 }
 
+/* Parses a numeric literal as a BIGINT if it is an integer that fits, and as a DECIMAL otherwise. */
 static inline enum kl_rc number(struct parser *p, struct kl_expr **ret) {
     const char *start = p->at;
     bool exact = true, integer = true;
@@ -121,6 +132,7 @@ static inline enum kl_rc number(struct parser *p, struct kl_expr **ret) {
     return literal(p, kl_val_decimal(d, scale), ret);
 }
 
+/* Parses a single-quoted string as a literal of unknown type. */
 static inline enum kl_rc string(struct parser *p, struct kl_expr **ret) {
     char *out = kl_arena_alloc(p->b.arena, strlen(p->at) + 1);
     size_t n = 0;
@@ -137,6 +149,7 @@ static inline enum kl_rc string(struct parser *p, struct kl_expr **ret) {
     return literal(p, v, ret);
 }
 
+/* Parses comma-separated expressions up to and including the closing parenthesis, into `items` and `*n`. */
 static inline enum kl_rc list(struct parser *p, struct kl_expr **items, size_t *n) {
     *n = 0;
     if (sym(p, ")")) {
@@ -148,6 +161,7 @@ static inline enum kl_rc list(struct parser *p, struct kl_expr **items, size_t *
     return sym(p, ")") ? KL_OK : bad(p);
 }
 
+/* Parses the rest of a CASE expression, after the keyword CASE. */
 static inline enum kl_rc parse_case(struct parser *p, struct kl_expr **ret) {
     struct kl_expr *operand = NULL, *otherwise = NULL;
     struct kl_expr_when whens[20];
@@ -171,7 +185,7 @@ static inline enum kl_rc parse_case(struct parser *p, struct kl_expr **ret) {
     return kl_expr_case(&p->b, operand, whens, n, otherwise, 1, ret, &p->err);
 }
 
-/* A type name, up to what cannot belong to it. */
+/* Parses a type name with optional modifiers in parentheses, and returns the type. */
 static inline struct kl_type type_name(struct parser *p) {
     spaces(p);
     const char *start = p->at;
@@ -195,6 +209,8 @@ static inline struct kl_type type_name(struct parser *p) {
     return t;
 }
 
+/* Parses an expression that starts with an identifier: a column, a typed literal such as date '...', or a function
+ * call. */
 static inline enum kl_rc name(struct parser *p, struct kl_expr **ret) {
     char text[64];
     size_t n = 0;
@@ -231,6 +247,7 @@ static inline enum kl_rc name(struct parser *p, struct kl_expr **ret) {
     return kl_expr_call(&p->b, kl_slice_str(text), args, n_args, 1, ret, &p->err);
 }
 
+/* Parses a literal, name, CASE or parenthesized expression, followed by any number of :: casts. */
 static inline enum kl_rc primary(struct parser *p, struct kl_expr **ret) {
     spaces(p);
     if (sym(p, "(")) {
@@ -258,11 +275,13 @@ static inline enum kl_rc primary(struct parser *p, struct kl_expr **ret) {
     return KL_OK;
 }
 
+/* Builds the operator `text` over `l` and `r`. `l` is NULL for a prefix operator. */
 static inline enum kl_rc op(
     struct parser *p, const char *text, struct kl_expr *l, struct kl_expr *r, struct kl_expr **ret) {
     return kl_expr_op(&p->b, kl_slice_str(text), l, r, 1, ret, &p->err);
 }
 
+/* Parses a primary expression with any number of leading minus signs. */
 static inline enum kl_rc unary(struct parser *p, struct kl_expr **ret) {
     struct kl_expr *arg;
     spaces(p);
@@ -274,7 +293,8 @@ static inline enum kl_rc unary(struct parser *p, struct kl_expr **ret) {
     return primary(p, ret);
 }
 
-/* Binary operators by level, the loosest last. The longest spelling comes first. */
+/* Parses the left-associative binary operators of precedence level `n`, where 0 binds most tightly. Within a level, an
+ * operator is listed before any operator that is a prefix of it. */
 static inline enum kl_rc level(struct parser *p, int n, struct kl_expr **ret) {
     static const char *const ops[4][14] = {{"^"}, {"*", "/", "%"}, {"+", "-"},
         {"@@", "!~~*", "!~~", "!~*", "!~", "~~*", "~~", "~*", "~", "||", "->>", "->", "?"}};
@@ -298,6 +318,7 @@ static inline enum kl_rc level(struct parser *p, int n, struct kl_expr **ret) {
     }
 }
 
+/* Parses an IN, BETWEEN, LIKE or ILIKE predicate on `*ret`. Sets `*ret_done` to whether one was present. */
 static inline enum kl_rc predicate(struct parser *p, bool negate, struct kl_expr **ret, bool *ret_done) {
     struct kl_expr *x, *y = NULL, *items[100];
     size_t n;
@@ -325,6 +346,7 @@ static inline enum kl_rc predicate(struct parser *p, bool negate, struct kl_expr
     return KL_OK;
 }
 
+/* Parses the rest of an IS [NOT] test on `*ret`, after the keyword IS. */
 static inline enum kl_rc is_test(struct parser *p, struct kl_expr **ret) {
     bool negate = word(p, "not");
     if (word(p, "distinct")) {
@@ -341,6 +363,7 @@ static inline enum kl_rc is_test(struct parser *p, struct kl_expr **ret) {
     return kl_expr_is(&p->b, t + (negate ? 1 : 0), *ret, 1, ret, &p->err);
 }
 
+/* Parses an operand followed by any number of comparisons, predicates and IS tests. */
 static inline enum kl_rc comparison(struct parser *p, struct kl_expr **ret) {
     static const char *const ops[] = {"<=", ">=", "<>", "!=", "=", "<", ">"};
     P_TRY(level(p, 3, ret));
@@ -367,6 +390,7 @@ static inline enum kl_rc comparison(struct parser *p, struct kl_expr **ret) {
     }
 }
 
+/* Parses a comparison with any number of leading NOT keywords. */
 static inline enum kl_rc parse_not(struct parser *p, struct kl_expr **ret) {
     if (word(p, "not")) {
         struct kl_expr *arg;
@@ -376,6 +400,7 @@ static inline enum kl_rc parse_not(struct parser *p, struct kl_expr **ret) {
     return comparison(p, ret);
 }
 
+/* Parses one or more operands joined by AND. */
 static inline enum kl_rc parse_and(struct parser *p, struct kl_expr **ret) {
     struct kl_expr *args[100];
     size_t n = 0;
@@ -386,6 +411,7 @@ static inline enum kl_rc parse_and(struct parser *p, struct kl_expr **ret) {
     return n == 1 ? KL_OK : kl_expr_logic(&p->b, KL_EXPR_AND, args, n, 1, ret, &p->err);
 }
 
+/* Parses one or more operands joined by OR, which has the lowest precedence. */
 static enum kl_rc parse_or(struct parser *p, struct kl_expr **ret) {
     struct kl_expr *args[100];
     size_t n = 0;
@@ -396,7 +422,8 @@ static enum kl_rc parse_or(struct parser *p, struct kl_expr **ret) {
     return n == 1 ? KL_OK : kl_expr_logic(&p->b, KL_EXPR_OR, args, n, 1, ret, &p->err);
 }
 
-/* Builds `text`. Columns of the test are slots 0.., literals of AS_SLOT follow. */
+/* Initializes `p` and builds the expression `text` in `arena`. The columns occupy the first row slots, followed by the
+ * literals in mode AS_SLOT. */
 static inline enum kl_rc parse_text(struct parser *p, const char *text, enum literals mode, struct kl_arena *arena,
     const struct column *cols, size_t n_cols, struct kl_expr **ret) {
     memset(p, 0, sizeof(*p));
@@ -411,7 +438,8 @@ static inline enum kl_rc parse_text(struct parser *p, const char *text, enum lit
     return *p->at ? bad(p) : KL_OK;
 }
 
-/* Text of an evaluated expression, "NULL", or "ERROR: message". */
+/* Evaluates `e` and replaces the contents of `out` with the NUL-terminated result: the value as text, "NULL" or "ERROR:
+ * message". */
 static inline void result_text(struct parser *p, const struct kl_expr *e, struct kl_eval *ev, struct kl_buf *out) {
     struct kl_val v;
     kl_buf_clear(out);
@@ -427,6 +455,8 @@ static inline void result_text(struct parser *p, const struct kl_expr *e, struct
     kl_buf_putc(out, '\0');
 }
 
+/* Builds and evaluates an expression without columns, and writes the result or error to `out` as result_text() does.
+ * Stores the expression's type in `*ret_type`, or KL_T_NULL if it cannot be built. */
 static inline void text_of(
     const char *text, enum literals mode, struct kl_eval *ev, struct kl_buf *out, uint8_t *ret_type) {
     struct parser *p = malloc(sizeof(*p));

@@ -1,5 +1,4 @@
-/* Names, permissions and executors: what a SELECT is bound to, and what it is
- * told when it cannot be. */
+/* Tests binding of SELECT statements: name resolution, permissions, the choice of executor and error messages. */
 #include "test_plan_support.h"
 
 static struct kl_bound bound;
@@ -28,6 +27,7 @@ static void tables(void) {
     RUN("CREATE TABLE app.nokey (a BIGINT) WITH (TYPE='USER')");
 }
 
+/* Checks how table and column names are resolved, and the errors, positions and hints for unknown names. */
 static void names(void **state) {
     tables();
     FAILS_AT("SELECT contents FROM app.messages", KL_E_EXEC, "column \"contents\" does not exist", 8);
@@ -52,7 +52,7 @@ static void names(void **state) {
     FAILS("SELECT _seq FROM system.namespaces", KL_E_EXEC, "does not exist");
 }
 
-/* PostgreSQL's parser cuts names after 63 bytes, ours may have 64. */
+/* Checks names of 64 bytes, which KalamDB allows although PostgreSQL's parser truncates names to 63 bytes. */
 static void long_names(void **state) {
 #define N63 "n23456789_123456789_123456789_123456789_123456789_123456789_123"
     RUN("CREATE NAMESPACE app");
@@ -75,11 +75,13 @@ static void output_names(void **state) {
         "Big Name:BIGINT pk nn uq,id:BIGINT pk nn uq,id:BIGINT pk nn uq");
 }
 
+/* Checks ORDER BY, LIMIT and OFFSET, and the errors for invalid clauses and misplaced aggregates. */
 static void ordering(void **state) {
     tables();
     RUN("INSERT INTO app.nokey VALUES (3), (1), (2)");
     ROWS("SELECT a FROM app.nokey", "3\n1\n2");
-    ROWS("SELECT a AS b, -a AS a FROM app.nokey ORDER BY a", "3|-3\n2|-2\n1|-1"); /* the output column wins */
+    /* an output column takes precedence over a table column of the same name */
+    ROWS("SELECT a AS b, -a AS a FROM app.nokey ORDER BY a", "3|-3\n2|-2\n1|-1");
     ROWS("SELECT a AS b FROM app.nokey ORDER BY a + 0 DESC", "3\n2\n1");
     ROWS("SELECT a FROM app.nokey ORDER BY a LIMIT ALL OFFSET 1", "2\n3");
     ROWS("SELECT a FROM app.nokey ORDER BY a LIMIT '2'", "1\n2");
@@ -96,13 +98,14 @@ static void ordering(void **state) {
     FAILS("SELECT sum(count(*)) FROM app.nokey", KL_E_INVALID_SQL, "nested");
 }
 
+/* Checks which tables each role can read and write. */
 static void permissions(void **state) {
     tables();
     db_as("u", KL_ROLE_USER);
     RUN("SELECT * FROM app.messages");
     RUN("SELECT * FROM app.public");
     FAILS("SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "Role 'User' cannot access table 'app.private'");
-    FAILS("SELECT nope FROM app.private", KL_E_PERMISSION_DENIED, ""); /* permission first */
+    FAILS("SELECT nope FROM app.private", KL_E_PERMISSION_DENIED, ""); /* permissions are checked before column names */
     FAILS("INSERT INTO app.public VALUES (1)", KL_E_PERMISSION_DENIED, "");
     FAILS("DELETE FROM app.public WHERE true", KL_E_PERMISSION_DENIED, "");
     FAILS("UPDATE app.private SET nope = 1", KL_E_PERMISSION_DENIED, "");
@@ -113,11 +116,13 @@ static void permissions(void **state) {
     db_as("s", KL_ROLE_SERVICE);
     RUN("SELECT * FROM app.private");
     FAILS("DELETE FROM system.users WHERE true", KL_E_PERMISSION_DENIED, "System tables require");
-    /* a plan of one role is no plan of another */
+    /* a plan that was cached for one role must not be reused for another */
     db_as("u", KL_ROLE_USER);
     FAILS("SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
 }
 
+/* Checks which executor a statement is bound to, and that queries for DuckDB are subject to permissions and
+ * restrictions. */
 static void executors(void **state) {
     static const char *const analytical[] = {
         "SELECT conversation_id, count(*) FROM app.messages GROUP BY ROLLUP (conversation_id)",
@@ -154,6 +159,7 @@ static void executors(void **state) {
     assert_non_null(strstr(files->duck->sql.ptr, "kl_file_0()"));
 }
 
+/* Checks the syntax of EXECUTE AS USER, and that it cannot write to SHARED tables. */
 static void as_user(void **state) {
     tables();
     struct kl_slice user, inner;
@@ -186,6 +192,7 @@ static void as_user(void **state) {
     RUN("SELECT * FROM app.public");
 }
 
+/* Checks that deeply nested expressions are rejected instead of overflowing the stack. */
 static void too_deep(void **state) {
     static const char *const units[] = {"(", "NOT ", "- ", "CASE WHEN TRUE THEN "};
     for (size_t i = 0; i < KL_LEN(units); i++) {
@@ -199,7 +206,7 @@ static void too_deep(void **state) {
         assert_non_null(strstr(db.err.msg, "nested too deeply"));
         kl_buf_deinit(&sql);
     }
-    /* and what is allowed is survived */
+    /* nesting within the limit must bind successfully */
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT ");
     for (int n = 0; n < 250; n++) {

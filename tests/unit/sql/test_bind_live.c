@@ -1,5 +1,6 @@
-/* Subscriptions: which are kept up row by row and which run as a whole, what is refused, what the
- * filter says about one column, and that texts which differ in literals share a plan. */
+/* Tests binding of subscriptions: which queries are maintained row by row and which are run again in full, which are
+ * rejected, the column range that is derived from a filter, and plan sharing between queries that differ only in
+ * literals. */
 #include "test_plan_support.h"
 
 static struct kl_bound bound;
@@ -68,6 +69,7 @@ static int teardown(void **state) {
     return db_teardown(state);
 }
 
+/* Checks the output columns, key and filter of subscriptions that are maintained row by row. */
 static void by_rows(void **state) {
     struct kl_plan_live *l = rows("SELECT * FROM app.messages WHERE conversation_id = 1 ORDER BY at DESC");
     assert_true(l->keyed && !l->uses_session);
@@ -85,12 +87,14 @@ static void by_rows(void **state) {
     assert_true(rows("SELECT a, c, b FROM app.pair")->keyed);
     assert_false(rows("SELECT * FROM app.nokey")->keyed);
     rows("SELECT app.messages.id FROM app.messages WHERE app.messages.id = 1;");
-    /* the server's own columns, under any name, and what is listed twice */
+    /* system columns with and without aliases, and columns that are selected twice */
     assert_int_equal(rows("SELECT _seq, a FROM app.pair")->n_cols, 2);
     assert_int_equal(rows("SELECT a, _seq AS version, _deleted FROM app.pair")->n_cols, 4);
     assert_int_equal(rows("SELECT *, a, b AS also FROM app.pair")->n_cols, 6);
 }
 
+/* Checks that parameter values are substituted into the query text as literals, and that a missing parameter is an
+ * error. */
 static void parameters(void **state) {
     const struct kl_val vals[] = {kl_val_i64(-5), kl_val_text(KL_S("it's")), kl_val_null(KL_T_NULL)};
     struct kl_params params = {vals, 3};
@@ -112,6 +116,7 @@ static void parameters(void **state) {
         KL_E_INVALID_PARAMETER);
 }
 
+/* Checks parsing of SUBSCRIBE TO and its OPTIONS clause. */
 static void options(void **state) {
     rows("SUBSCRIBE TO app.messages WHERE content = 'options (x=1)' OPTIONS (last_rows = 20, "
          "batch_size='50', from=7);");
@@ -128,12 +133,12 @@ static void options(void **state) {
     live_fails("SUBSCRIBE TO app.messages OPTIONS (rows = 1)", KL_E_INVALID_SQL,
         "Unknown subscription option: 'rows'. Valid options are");
     live_fails("SUBSCRIBE TO app.messages OPTIONS (last_rows = -1)", KL_E_INVALID_SQL, "last_rows must be a number");
-    /* over HTTP */
+    /* SUBSCRIBE TO as an ordinary statement, as sent over HTTP */
     RUN("SUBSCRIBE TO app.messages OPTIONS (last_rows = 1)");
     assert_int_equal(db.kind, KL_PLAN_SUBSCRIBE);
 }
 
-/* Texts that differ in values share a plan, and each has its own values. */
+/* Checks that queries that differ only in literals share a plan, while each binding keeps its own values. */
 static void shared_plans(void **state) {
     char sql[200];
     struct kl_plan *first = NULL;
@@ -158,18 +163,18 @@ static void shared_plans(void **state) {
         assert_true(kl_slice_eq_str(kl_val_slice(&v.in[0]), sql));
     }
     kl_plan_unref(first);
-    /* a subscription is no SELECT, though the text is the same */
+    /* a subscription and a SELECT with the same text must not share a plan */
     RUN("SELECT * FROM app.messages WHERE id = 1");
     subscribe("SELECT * FROM app.messages WHERE id = 2");
     RUN("SELECT * FROM app.messages WHERE id = 3");
     assert_int_equal(db.kind, KL_PLAN_SELECT);
-    /* other sessions */
+    /* a session with a different current namespace gets a different plan */
     struct kl_plan *p = subscribe("SELECT * FROM app.messages WHERE id = 2");
     kl_plan_ref(p);
     db.session.ns = KL_S("app");
     assert_ptr_not_equal(subscribe("SELECT * FROM app.messages WHERE id = 2"), p);
     kl_plan_unref(p);
-    /* queries: the values of the inner plan */
+    /* queries that are run again in full also share a plan, and are bound with the values of the inner plan */
     whole("SELECT id FROM app.messages WHERE _deleted");
     p = whole("SELECT id FROM app.messages WHERE content > 'a' ORDER BY at LIMIT 5");
     kl_plan_ref(p);
@@ -180,8 +185,8 @@ static void shared_plans(void **state) {
     live_fails("SELECT stddev(id) FROM app.messages LIMIT -1", KL_E_INVALID_SQL, "must not be negative");
 }
 
-/* What is kept up row by row as it is written is so with values in place of its literals too: a
- * backtick makes a text be planned as written. */
+/* Checks that a condition that can be maintained row by row with its literals still can after they are replaced by
+ * parameters. A backtick in the query disables fingerprinting, so that it is planned with its literals. */
 static void shapes_lose_nothing(void **state) {
     static const char *const conditions[] = {"content LIKE 'a%'", "content ILIKE 'a_' ESCAPE '!'", "content ~ '^a+'",
         "content !~* 'b'", "content SIMILAR TO 'a|b'", "id % 3 = 0", "-id < 5", "id + 1.5 > 2", "at > '2026-01-01'",
@@ -210,11 +215,12 @@ static void shapes_lose_nothing(void **state) {
     assert_true(n_rows > KL_LEN(conditions) / 2);
 }
 
+/* Checks the number of scanned tables and the row key of queries that are run again in full. */
 static void as_a_whole(void **state) {
     static const struct {
         const char *sql;
         size_t n_tables;
-        const char *key; /* places of the row key */
+        const char *key; /* output positions of the row key columns, one digit each */
     } cases[] = {
         {"SELECT id, _seq + 1 FROM app.messages", 1, "0"},
         {"SELECT id + 1 FROM app.messages", 1, ""},
@@ -236,7 +242,8 @@ static void as_a_whole(void **state) {
         {"SELECT m.id, p.id FROM app.messages m, app.public p", 2, ""},
         {"SELECT m.id FROM app.messages m LEFT JOIN app.public p USING (id)", 2, ""},
         {"SELECT id FROM app.messages WHERE id IN (SELECT id FROM app.public WHERE id > 4)", 2, "0"},
-        {"SELECT id FROM app.messages ORDER BY (SELECT max(id) FROM app.public)", 3, "0"}, /* sent, too */
+        /* the ORDER BY subquery is also sent as a column, so its table is scanned twice */
+        {"SELECT id FROM app.messages ORDER BY (SELECT max(id) FROM app.public)", 3, "0"},
         {"SELECT x FROM app.messages m(x)", 1, ""},
         {"SELECT id FROM app.messages UNION SELECT id FROM app.public", 2, ""},
         {"WITH w AS (SELECT id FROM app.messages) SELECT id FROM w", 1, ""},
@@ -246,8 +253,8 @@ static void as_a_whole(void **state) {
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char key[16] = "";
         const struct kl_plan *q = whole(cases[i].sql);
-        const struct kl_plan *named =
-            q->query != NULL ? q->query : q; /* steps may have a table twice, or not need it */
+        /* count tables in the DuckDB plan if there is one, because native steps can repeat or omit a table */
+        const struct kl_plan *named = q->query != NULL ? q->query : q;
         size_t n = named->kind == KL_PLAN_SELECT ? named->table != NULL : named->duck->n_scans;
         for (size_t k = 0; k < bound.plan->n_row_key; k++) {
             key[k] = (char)('0' + bound.plan->row_key[k]);
@@ -256,12 +263,12 @@ static void as_a_whole(void **state) {
             fail_msg("%s: %zu tables, key '%s'", cases[i].sql, n, key);
         }
     }
-    /* _seq is the order of events, and these have none */
+    /* * omits the system columns here, because _seq orders change events and these results have no such order */
     assert_int_equal(whole("SELECT * FROM app.messages LIMIT 3")->select->n_output, 10);
     assert_int_equal(whole("SELECT *, _seq FROM app.messages ORDER BY _seq LIMIT 3")->select->n_output, 11);
 }
 
-/* Where time only lets rows leave, it is known when. */
+/* Checks which queries are recognized as time windows, in which the passing of time can only remove rows. */
 static void windows(void **state) {
     static const char *const are[] = {"at > now() - interval '1 day'", "now() - interval '1 day' <= at AND id > 3",
         "id = 1 AND (at >= now() AND content = 'x')"};
@@ -281,6 +288,7 @@ static void windows(void **state) {
     assert_false(subscribe("SELECT id, now() FROM app.messages WHERE at > now() - interval '1 day'")->is_window);
 }
 
+/* Checks that clock functions are accepted, and that volatile functions and other unsupported queries are rejected. */
 static void refused(void **state) {
     static const char *const clocks[] = {
         "now()", "CURRENT_DATE", "current_timestamp", "statement_timestamp()", "LOCALTIME", "age(at)"};
@@ -315,6 +323,7 @@ static void refused(void **state) {
     live_fails("SUBSCRIBE", KL_E_INVALID_SQL, "syntax error");
 }
 
+/* Checks the codes, messages and positions of errors for unknown names, system tables and missing permissions. */
 static void errors(void **state) {
     live_fails("SELECT id FROM app.messages ORDER BY nope", KL_E_INVALID_SQL, "column \"nope\" does not exist");
     live_fails("SELECT id FROM messages", KL_E_NOT_FOUND, "Query must use namespace.table format");
@@ -334,7 +343,8 @@ static void errors(void **state) {
     live_fails("SELECT * FROM system.users", KL_E_PERMISSION_DENIED, "Cannot subscribe to system table 'system.users'");
 }
 
-/* "column=a,b" or "column:lo..hi"; "" for none, "column=" when nothing can match. */
+/* Returns the column range that is derived from a condition, as "column=a,b" or "column:lo..hi". Returns "" if there is
+ * no range, and "column=" if no row can match. */
 static const char *range_text(const char *condition) {
     char sql[500];
     struct kl_range_values v;
@@ -365,6 +375,7 @@ static const char *range_text(const char *condition) {
     return db.out.data;
 }
 
+/* Checks the column range that is derived from each of a list of conditions. */
 static void predicate_ranges(void **state) {
     static const char *const cases[][2] = {
         {"conversation_id = 7", "conversation_id=7"},
@@ -382,7 +393,8 @@ static void predicate_ranges(void **state) {
         {"content > NULL", "content="},
         {"conversation_id > 5", "conversation_id:5.."},
         {"conversation_id < 5 AND id > 2 AND id <= 9", "id:2..9"},
-        {"conversation_id = 5.5", "conversation_id=6"}, /* too much; the filter refuses it */
+        /* the range may be too wide, because the filter still rejects the row */
+        {"conversation_id = 5.5", "conversation_id=6"},
         {"conversation_id = 99999999999999999999999", "conversation_id="},
         {"conversation_id < 99999999999999999999999", ""},
         {"small = 70000", "small="},
@@ -399,7 +411,7 @@ static void predicate_ranges(void **state) {
         {"conversation_id = id", ""},
         {"_seq > 5", ""},
         {"conversation_id = 1 / (id - id)", ""},
-        {"conversation_id = 1 / 0", ""}, /* fails on the first row */
+        {"conversation_id = 1 / 0", ""}, /* no range, because the error is raised when the first row is filtered */
         {"_deleted = false", ""},
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {

@@ -1,4 +1,4 @@
-/* KalamDB's own statements, from text into the catalog. */
+/* Tests KalamDB's own DDL and administrative statements, from SQL text to plans and catalog changes. */
 #include "test_plan_support.h"
 
 static struct kl_table *table(const char *ns, const char *name) {
@@ -13,7 +13,7 @@ static struct kl_column *column(struct kl_table *t, const char *name) {
     return &t->cols[i];
 }
 
-/* The plan of a statement, to look into; freed by the next one. */
+/* The most recently bound statement. Each call of plan() releases the previous one. */
 static struct kl_bound bound;
 static struct kl_plan *plan(const char *sql) {
     struct kl_sql_ctx ctx = db_ctx();
@@ -24,6 +24,7 @@ static struct kl_plan *plan(const char *sql) {
     return bound.plan;
 }
 
+/* Checks CREATE, ALTER, DROP and USE for namespaces, including syntax errors and permissions. */
 static void namespaces(void **state) {
     RUN("CREATE NAMESPACE IF NOT EXISTS chat");
     RUN("create namespace Docs ;");
@@ -48,6 +49,7 @@ static void namespaces(void **state) {
     FAILS("DROP NAMESPACE docs", KL_E_PERMISSION_DENIED, "namespace operations");
 }
 
+/* Checks the accepted syntax variants of CREATE TABLE, and the table definitions that they produce. */
 static void spellings(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE TABLE app.conversations (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), title TEXT "
@@ -122,6 +124,7 @@ static void spellings(void **state) {
     }
 }
 
+/* Checks the errors for invalid CREATE TABLE statements and for missing privileges. */
 static void create_refusals(void **state) {
     RUN("CREATE NAMESPACE app");
 #define BAD(rest, msg) FAILS("CREATE TABLE app.t " rest, KL_E_INVALID_SQL, "Invalid CREATE TABLE statement: " msg)
@@ -180,6 +183,7 @@ static void create_refusals(void **state) {
     assert_int_equal(plan("CREATE TABLE app.own (a INT)")->create->type, KL_TABLE_USER);
 }
 
+/* Checks ALTER TABLE and DROP TABLE, including their errors and permissions. */
 static void alter(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.messages (id BIGINT PRIMARY KEY, content TEXT)");
@@ -226,6 +230,7 @@ static void alter(void **state) {
     assert_null(kl_cat_table(db.cat, KL_S("app"), KL_S("messages")));
 }
 
+/* Checks the plans, errors and permissions of CREATE, ALTER and DROP USER. */
 static void users(void **state) {
     struct kl_plan_user *u = plan("CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service'")->user;
     assert_true(kl_slice_eq(u->id, KL_S("tenant_acme")));
@@ -267,6 +272,7 @@ static void users(void **state) {
     assert_true(kl_slice_eq(u->id, KL_S("s")) && kl_slice_eq(u->old_password, KL_S("o")));
 }
 
+/* Checks the plans and permissions of SHOW, DESCRIBE and KILL LIVE QUERY. */
 static void listings(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.t (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), b TEXT DEFAULT "
@@ -303,6 +309,7 @@ static void listings(void **state) {
     assert_true(kl_slice_eq(plan("KILL LIVE QUERY root-1-a;")->name, KL_S("root-1-a")));
 }
 
+/* Checks the plans, errors and permissions of STORAGE FLUSH, STORAGE COMPACT and KILL JOB. */
 static void flushes(void **state) {
     static const struct {
         const char *sql;
@@ -346,6 +353,7 @@ static void flushes(void **state) {
     FAILS("KILL JOB", KL_E_INVALID_SQL, "syntax error at end of input");
 }
 
+/* Checks the plans, errors and permissions of BACKUP DATABASE and RESTORE DATABASE. */
 static void backups(void **state) {
     RUN("CREATE NAMESPACE app");
     struct kl_plan *p = plan("BACKUP DATABASE TO '/x y';");
@@ -367,6 +375,7 @@ static void backups(void **state) {
     FAILS("RESTORE DATABASE FROM '/x'", KL_E_PERMISSION_DENIED, "restore operations");
 }
 
+/* Checks the errors for unsupported statements, syntax errors and statements that ordinary users may not run. */
 static void unavailable(void **state) {
     static const char *const statements[] = {"SET x = 1", "PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'",
         "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "DISCARD ALL", "GRANT ALL ON t TO u",

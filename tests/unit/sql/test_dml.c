@@ -1,4 +1,4 @@
-/* Statements from text to rows: INSERT, SELECT, UPDATE, DELETE over a table in memory. */
+/* Tests INSERT, SELECT, UPDATE and DELETE from SQL text to results, over tables in memory. */
 #include "test_plan_support.h"
 
 static void messages(void) {
@@ -9,6 +9,7 @@ static void messages(void) {
         "'rows:1000')");
 }
 
+/* Checks SELECT on inserted rows: result columns, primary key lookups, ordering, aggregates and quoted names. */
 static void insert_and_read(void **state) {
     messages();
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, content) VALUES (2, 1, 'user', "
@@ -39,6 +40,7 @@ static void insert_and_read(void **state) {
     ROWS("select \"id\", `role_id` from `chat`.`messages` where `id` = 1", "1|bot");
 }
 
+/* Checks the effects and row counts of UPDATE and DELETE, and the statements that are rejected. */
 static void update_and_delete(void **state) {
     messages();
     RUN("INSERT INTO chat.messages (id, conversation_id, role_id) VALUES (1, 1, 'a'), (2, 1, 'b'), "
@@ -70,6 +72,7 @@ static void update_and_delete(void **state) {
         "UPDATE chat.messages SET content = 'a', content = 'b' WHERE id = 1", KL_E_INVALID_SQL, "multiple assignments");
 }
 
+/* Checks that INSERT statements with any number of similar rows share one cached plan, and insert the right values. */
 static void rows_collapse(void **state) {
     messages();
     struct kl_buf sql = {0};
@@ -90,21 +93,22 @@ static void rows_collapse(void **state) {
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, content) VALUES (5000, 1, 'y', "
           "'z')",
         "1");
-    assert_int_equal(kl_plan_cache_size(db.cache), before + 2); /* the SELECT, but no second INSERT */
-    /* rows of different shapes */
+    /* the SELECT added a plan, but the second INSERT reused the first one's */
+    assert_int_equal(kl_plan_cache_size(db.cache), before + 2);
+    /* rows with different expression structures cannot be collapsed into one */
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, content) VALUES (6000, 1 + 1, "
           "'y', DEFAULT), (6001, 2, lower('Q'), 'w')",
         "2");
     ROWS("SELECT id, conversation_id, role_id, content FROM chat.messages WHERE id >= 6000",
         "6000|2|y|NULL\n6001|2|q|w");
-    /* expressions in collapsed rows have values of their own */
+    /* collapsed rows share their expressions, but each row has its own literal values */
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, created_at) VALUES (7000, 1 + "
           "5, 'a', '2026-01-01'::timestamp + INTERVAL '1 hour'),"
           " (7001, 2 + 5, 'b', '2026-02-01'::timestamp + INTERVAL '1 hour')",
         "2");
     ROWS("SELECT id, conversation_id, created_at FROM chat.messages WHERE id >= 7000",
         "7000|6|2026-01-01 01:00:00\n7001|7|2026-02-01 01:00:00");
-    /* no values at all */
+    /* rows with function calls instead of plain literals */
     GIVES("INSERT INTO chat.messages (conversation_id, role_id) VALUES (length('ab'), upper('q')), "
           "(length('ab'), upper('q'))",
         "2");
@@ -114,6 +118,7 @@ static void rows_collapse(void **state) {
     kl_buf_deinit(&sql);
 }
 
+/* Checks the errors for invalid INSERT statements and for missing privileges. */
 static void insert_refusals(void **state) {
     messages();
     FAILS("INSERT INTO chat.messages (id, nope) VALUES (1, 2)", KL_E_EXEC, "Column 'nope' does not exist");
@@ -141,6 +146,7 @@ static void insert_refusals(void **state) {
     FAILS("INSERT INTO chat.messages VALUES (1, 2, 'a')", KL_E_PERMISSION_DENIED, "Anonymous users can only SELECT");
 }
 
+/* Checks inserting and reading values of each column type, and the errors for invalid values. */
 static void every_type(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE TABLE app.t (k TEXT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, "
@@ -160,6 +166,7 @@ static void every_type(void **state) {
     FAILS("INSERT INTO app.t (k, y) VALUES ('c', X'DEA')", KL_E_INVALID_SQL, "");
 }
 
+/* Checks $n parameters in INSERT and SELECT, and the error for a missing parameter. */
 static void parameters(void **state) {
     messages();
     struct kl_val p[] = {kl_val_i64(5), kl_val_text(KL_S("user")), kl_val_text(KL_S("hi")), kl_val_null(KL_T_NULL)};
@@ -186,7 +193,7 @@ static void streams(void **state) {
     RUN("CREATE STREAM TABLE app.events (event_id TEXT PRIMARY KEY, data TEXT) RETENTION 10 "
         "EPHEMERAL MAX_BUFFER 5000");
     RUN("INSERT INTO app.events VALUES ('b', '1'), ('a', '2'), ('c', '3')");
-    ROWS("SELECT data FROM app.events", "1\n2\n3"); /* in the order written */
+    ROWS("SELECT data FROM app.events", "1\n2\n3"); /* rows are returned in insertion order */
     ROWS("SELECT data FROM app.events WHERE event_id = 'a'", "2");
     assert_false(db.point);
     FAILS("UPDATE app.events SET data = 'x' WHERE event_id = 'a'", KL_E_EXEC, "UPDATE not supported for STREAM tables");

@@ -1,5 +1,5 @@
-/* The printer: statements are parsed by PostgreSQL's parser, printed, and run by DuckDB over tables
- * in memory; what comes out must be what PostgreSQL answers. And what must not get through. */
+/* Tests the SQL printer for DuckDB. Statements are parsed by PostgreSQL's parser, printed, and run by DuckDB over
+ * tables in memory, and the results must match PostgreSQL's. Also tests the statements that must be rejected. */
 #include "../catalog/helper.h"
 #include "../duck/fixture.h"
 #include "sql/bind/binder.h"
@@ -45,6 +45,7 @@ static struct kl_val o_vals[][5] = {
 static struct mem_table mem_t = {.n_cols = T_COLS + 2, .vals = &t_vals[0][0], .n_rows = T_ROWS};
 static struct mem_table mem_o = {.n_cols = 5, .vals = &o_vals[0][0], .n_rows = 4};
 
+/* Parses the test data of table t into `t_vals`, and adds the system columns. */
 static void fill_t(struct kl_arena *arena) {
     static const char *const rows[T_ROWS][T_COLS] = {
         {"1", "10", "alpha", "2024-01-31", "2024-01-31 10:20:30.5", "1.50", "0.5",
@@ -84,6 +85,7 @@ static void make_table_from(
 
 static struct kl_arena values_arena;
 
+/* Creates the test tables and the session, and starts DuckDB. */
 static int setup(void **state) {
     struct kl_err err = {0};
     world_setup(state);
@@ -116,12 +118,13 @@ static int teardown(void **state) {
     return world_teardown(state);
 }
 
-/* ---- print and run ---- */
+/* ---- printing and running queries ---- */
 struct printed {
     struct kl_plan plan;
     PgQuery__ParseResult *tree;
 };
 
+/* Parses a SELECT and prints it for DuckDB into `out->plan`. The caller must call printed_deinit(), even on failure. */
 static enum kl_rc print(
     const char *sql, const struct kl_type *types, size_t n_types, struct printed *out, struct kl_err *err) {
     memset(out, 0, sizeof(*out));
@@ -167,6 +170,7 @@ static enum kl_rc open_scan(
 
 static uint64_t plan_ids = 1;
 
+/* Runs a printed query in DuckDB over the tables in memory, and sends the result to `sink`. */
 static enum kl_rc run_printed(
     struct printed *p, const struct kl_val *params, size_t n, struct text_sink *sink, struct kl_err *err) {
     struct kl_duck_scan scans[KL_DUCK_MAX_SCANS];
@@ -201,7 +205,8 @@ static void check_text(const char *sql, const char *what, const char *got, const
     }
 }
 
-/* names or types NULL: not looked at. A row ends with '\n', here ';'. */
+/* Runs a query and compares its column names, types and rows with the expected ones, counting mismatches in `failures`.
+ * `names` and `types` may be NULL to skip those checks. In `rows`, each row ends with ";". */
 static void query(
     const char *sql, const char *names, const char *types, const char *rows, const struct kl_val *params, size_t n) {
     struct kl_type ptypes[8];
@@ -249,6 +254,7 @@ static void all_good(const struct good *list, size_t n) {
 }
 #define GOOD(list) all_good(list, KL_LEN(list))
 
+/* Checks select lists, aliases, ORDER BY, DISTINCT, LIMIT, VALUES and set operations. */
 static void test_selecting(void **state) {
     static const struct good list[] = {
         {"SELECT 1", "?column?", "BIGINT", "1;"},
@@ -280,6 +286,7 @@ static void test_selecting(void **state) {
     GOOD(list);
 }
 
+/* Checks joins, subqueries, common table expressions and set-returning functions. */
 static void test_joins_and_subqueries(void **state) {
     static const struct good list[] = {
         {"SELECT t.id, amount FROM t JOIN o ON t.id = o.id ORDER BY oid", NULL, NULL, "1|5;1|7;2|1;"},
@@ -340,6 +347,7 @@ static void test_joins_and_subqueries(void **state) {
     GOOD(list);
 }
 
+/* Checks aggregates, grouping sets and window functions. */
 static void test_grouping_and_windows(void **state) {
     static const struct good list[] = {
         {"SELECT id, sum(amount), count(*), min(amount), max(amount) FROM o GROUP BY id ORDER BY "
@@ -394,6 +402,7 @@ static void test_grouping_and_windows(void **state) {
     GOOD(list);
 }
 
+/* Checks operators, predicates, conditional expressions, casts, arrays and session functions. */
 static void test_expressions(void **state) {
     static const struct good list[] = {
         {"SELECT 7 / 2, -7 / 2, 7 % 3, -7 % 3, 2 ^ 10, 7.0 / 2, -(3), +4, ~5, 5 & 3, 5 | 3, 5 # 3, "
@@ -450,6 +459,7 @@ static void test_expressions(void **state) {
     GOOD(list);
 }
 
+/* Checks string, numeric, date and time, JSON and vector functions. */
 static void test_functions(void **state) {
     static const struct good list[] = {
         {"SELECT lower('AB'), upper('ab'), length('h\xc3\xa9'), octet_length('h\xc3\xa9'), "
@@ -521,8 +531,7 @@ static void test_functions(void **state) {
     GOOD(list);
 }
 
-/* Each name of the list that no other test calls: that DuckDB knows it, with the arguments that it
- * is given. */
+/* Calls each allowed function that no other test calls, to check that DuckDB supports it with the printed arguments. */
 static void test_the_rest_of_the_list(void **state) {
     static const struct good list[] = {
         {"SELECT bit_length('ab'), character_length('ab'), trim('a'), array_length(ARRAY[1,2], 1), "
@@ -583,6 +592,7 @@ static struct kl_val open_text(const char *s) {
     return v;
 }
 
+/* Checks typed and untyped parameters in the positions where DuckDB needs to know their type. */
 static void test_parameters(void **state) {
     failures = 0;
     struct kl_val p[] = {kl_val_i64(2), open_text("beta\\_%"), open_text("2024-02-01"), kl_val_bool(true)};
@@ -621,6 +631,7 @@ static void test_parameters(void **state) {
     assert_int_equal(failures, 0);
 }
 
+/* Checks that quotes, comment markers and SQL in identifiers and strings are escaped and cannot inject SQL. */
 static void test_hostile_names_and_strings(void **state) {
     static const struct good list[] = {
         {"SELECT 'it''s', 'a\"b', 'x; DROP TABLE t; --', '/* ', E'a\\'b', $$d'q$$", NULL, NULL,
@@ -641,7 +652,7 @@ static void test_hostile_names_and_strings(void **state) {
 struct bad {
     const char *sql;
     enum kl_rc rc;
-    const char *part; /* of the message */
+    const char *part; /* substring that the error message must contain, or NULL */
 };
 static void refused(const char *sql, enum kl_rc want, const char *part) {
     struct printed p;
@@ -657,6 +668,7 @@ static void refused(const char *sql, enum kl_rc want, const char *part) {
     printed_deinit(&p);
 }
 
+/* Checks that the printer rejects inaccessible tables, file access, DuckDB's own functions and unsupported syntax. */
 static void test_what_is_refused(void **state) {
     static const struct bad list[] = {
         {"SELECT * FROM nothing", KL_E_NOT_FOUND, "Table not found: app.nothing"},
@@ -780,6 +792,7 @@ static void nest(char *out, size_t n, const char *open, const char *core, const 
     }
 }
 
+/* Checks that deeply nested queries are either rejected or run without a crash. */
 static void test_nesting_is_limited(void **state) {
     static const char *const shapes[][3] = {
         {"(SELECT ", "1", ")"},
@@ -807,7 +820,7 @@ static void test_nesting_is_limited(void **state) {
                 assert_true(n < 512 || strstr(sql, "UNION"));
                 struct text_sink sink;
                 text_sink_init(&sink);
-                rc = run_printed(&p, NULL, 0, &sink, &err); /* may refuse, must not crash */
+                rc = run_printed(&p, NULL, 0, &sink, &err); /* may fail, but must not crash */
                 text_sink_deinit(&sink);
             } else {
                 assert_true(rc == KL_E_INVALID_SQL || rc == KL_E_TOO_LARGE || strstr(sql, "id"));
@@ -818,8 +831,8 @@ static void test_nesting_is_limited(void **state) {
     free(sql);
 }
 
-/* Each link reads the one before it twice: planned by substitution it would have a million parts.
- */
+/* Checks a chain of 20 CTEs, each of which reads the previous one twice. Inlining them would produce about a million
+ * scans, but the table must be scanned only once. */
 static void test_long_chains_of_ctes(void **state) {
     for (int recursive = 0; recursive < 2; recursive++) {
         struct kl_buf sql;
@@ -865,11 +878,12 @@ static void test_plan_holds_its_tables(void **state) {
     printed_deinit(&p);
 }
 
+/* Creates or replaces a view directly in the catalog, with the BIGINT columns named in `cols`. */
 static void make_view(const char *ns, const char *name, const char *cols, const char *sql) {
     struct kl_column_def defs[8];
     size_t n = 0;
     struct kl_slice left = kl_slice_str(cols);
-    while (left.len > 0) { /* BIGINT columns, separated by blanks */
+    while (left.len > 0) { /* the column names are separated by spaces */
         const char *end = memchr(left.ptr, ' ', left.len);
         size_t len = end ? (size_t)(end - left.ptr) : left.len;
         defs[n++] = (struct kl_column_def){.name = kl_slice(left.ptr, len), .type = KL_TYPE(BIGINT), .nullable = true};
@@ -883,10 +897,11 @@ static void make_view(const char *ns, const char *name, const char *cols, const 
         .view_sql = kl_slice_str(sql),
         .view_ns = kl_slice_str(ns)};
     uint32_t id;
-    /* before the tables as they are now: a star goes by name */
+    /* the view's timestamp is older than the tables', so the columns of a * are matched by name */
     OK(CHANGE(kl_cat_create_view(world.catalog, &def, true, 1000, &id, &world.err)));
 }
 
+/* Checks queries over views, and the errors for views that are inaccessible, stale, circular or parameterized. */
 static void test_views(void **state) {
     make_view("app", "v", "a total", "SELECT id, sum(amount) FROM o GROUP BY id");
     make_view("app", "stars", "oid amount", "SELECT * FROM o WHERE amount > 1 ORDER BY oid");

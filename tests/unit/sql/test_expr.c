@@ -1,5 +1,5 @@
-/* The builder's contract: what may be asked of a built expression, what comes from the statement,
- * what is refused and when. */
+/* Tests the expression builder: the properties of a built expression, values that come from the statement's context,
+ * and which errors are raised at build time or at evaluation. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -78,6 +78,7 @@ static void gives(const char *text, const char *want) {
 
 /* ---- types, nullability, volatility, printing ---- */
 
+/* Checks that expressions have the same result types as in PostgreSQL. */
 static void types_are_postgresql_s(void **state) {
     static const struct {
         const char *sql;
@@ -114,6 +115,7 @@ static void nullability_is_known(void **state) {
     assert_true(kl_expr_nullable(built("doc -> 'a'", AS_CONST)));
 }
 
+/* Checks that volatile functions are marked as such and return a valid new value at each evaluation. */
 static void volatile_calls_differ_and_are_never_folded(void **state) {
     struct kl_snowflake ids;
     kl_snowflake_init(&ids, 1);
@@ -131,7 +133,7 @@ static void volatile_calls_differ_and_are_never_folded(void **state) {
     e = built("uuid_v7()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_true(a.len == 36 && a.type == KL_T_TEXT);
-    struct kl_val uuid; /* may be assigned to a uuid column */
+    struct kl_val uuid; /* the text result must be assignable to a UUID column */
     assert_int_equal(kl_val_cast(&a, KL_TYPE(UUID), KL_CAST_ASSIGN, &arena, &uuid, NULL), KL_OK);
     e = built("gen_random_uuid()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
@@ -152,18 +154,20 @@ static void prints_as(const char *text, enum literals mode, const char *want) {
 }
 
 static void prints_as_sql(void **state) {
-    prints_as("1 + 2 * 3", AS_CONST, "7"); /* folded */
+    prints_as("1 + 2 * 3", AS_CONST, "7"); /* constant folding */
     prints_as("id + 2 * 3", AS_PARAM, "(#0 + ($1 * $2))");
     prints_as("name like 'a%' and not flag or n is null", AS_CONST, "(((#2 ~~ 'a%') AND (NOT #7)) OR (#1 IS NULL))");
     prints_as("id in (1, 2) and n not between 1 and 2", AS_CONST, "((#0 IN (1, 2)) AND (#1 NOT BETWEEN 1 AND 2))");
     prints_as("case n when 1 then 'a' else name end", AS_CONST, "(CASE #1 WHEN 1 THEN 'a' ELSE #2 END)");
     prints_as("lower(name) || doc ->> 'k'", AS_CONST, "((lower(#2) || #5::TEXT) ->> 'k')");
-    prints_as("1 / 0 = id", AS_CONST, "((1 / 0) = #0)"); /* fails when evaluated, not when built */
+    /* not folded: the error is raised at evaluation, not at build time */
+    prints_as("1 / 0 = id", AS_CONST, "((1 / 0) = #0)");
     prints_as("- n", AS_CONST, "(-#1)");
 }
 
-/* ---- refusing ---- */
+/* ---- errors ---- */
 
+/* Checks that unknown functions and operators are reported as unsupported, and wrong argument types as type errors. */
 static void unknown_things_are_unsupported(void **state) {
     assert_int_equal(refused("no_such_function(1)"), KL_E_UNSUPPORTED);
     assert_int_equal(refused("json_object_keys(doc)"), KL_E_UNSUPPORTED);
@@ -206,6 +210,7 @@ static void nesting_is_limited(void **state) {
     assert_int_equal(kl_expr_const(&b, kl_val_i64(1), &one, &err), KL_E_INVALID_SQL);
 }
 
+/* Checks that a result that does not fit in the arena fails with KL_E_TOO_LARGE. */
 static void memory_is_limited(void **state) {
     struct kl_arena small;
     kl_arena_init(&small, 64 << 10);
@@ -252,7 +257,7 @@ static void a_filter_passes_only_true(void **state) {
     assert_true(pass);
 }
 
-/* ---- the statement, JSON, vectors ---- */
+/* ---- statement context, JSON and vectors ---- */
 
 static void the_statement_answers(void **state) {
     gives("current_user()", "ann");
@@ -266,6 +271,7 @@ static void the_statement_answers(void **state) {
     gives("price + 1", "13.50");
 }
 
+/* Checks the JSON operators and path functions, including missing keys and values of the wrong type. */
 static void json_is_read_by_path(void **state) {
     gives("doc -> 'a' -> 0", "10");
     gives("doc -> 'a' -> -1 ->> 'b'", "xé\n");
@@ -297,8 +303,8 @@ static void json_is_read_by_path(void **state) {
     gives("doc -> null", "NULL");
 }
 
-/* Whatever the text, the reader stays inside it: each prefix of a document on its own heap block,
- * for the sanitizer to watch. */
+/* Checks that the JSON reader never reads past the end of malformed input. Each prefix of a document gets its own heap
+ * block, so that a sanitizer can detect such reads. */
 static void json_reader_stays_inside(void **state) {
     static const char doc[] = " {\"a\\u00\": [1, {\"b\": \"\\ud83d\\ude00\\\"\"}, [[]]], \"c\": "
                               "tru, \"d\":-1.5e3, \"e\" : {\"f\":null}} ";
@@ -323,6 +329,7 @@ static void json_reader_stays_inside(void **state) {
     }
 }
 
+/* Checks the vector distance functions, and the errors for malformed vectors and mismatched dimensions. */
 static void vectors_are_measured(void **state) {
     gives("cosine_distance(v, '[1, 0, 0]')", "0");
     gives("cosine_distance(v, '[0,2,0]')", "1");

@@ -1,8 +1,8 @@
-/* Expressions as SQL text with the results of PostgreSQL 15, each evaluated with its literals as
- * constants, as parameters and as columns.
+/* Compares the results of the SQL expressions in expr_cases.def with those of PostgreSQL 15. Each expression is
+ * evaluated three times: with its literals as constants, as parameters and as columns.
  *
- * With KL_CASES_SQL set, prints the cases as a psql script instead, to compare with a PostgreSQL by
- * hand. */
+ * If KL_CASES_SQL is set, the program instead prints the cases as a psql script, for a manual comparison with
+ * PostgreSQL. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -26,6 +26,7 @@ static bool same(const char *got, const char *want) {
     return want[0] == 'E' && want[n - 1] == '*' ? strncmp(got, want, n - 1) == 0 : strcmp(got, want) == 0;
 }
 
+/* Evaluates every case in every literal mode, and prints all mismatches before it fails. */
 static void cases_agree(void **state) {
     static const char *const modes[] = {"constants", "parameters", "columns"};
     struct kl_arena arena;

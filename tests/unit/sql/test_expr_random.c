@@ -1,6 +1,5 @@
-/* Random properties of expressions: trees against a slow model of their own, LIKE against the
- * textbook recursion, decimal arithmetic against long division, three-valued logic against its
- * tables. */
+/* Randomized tests of expression evaluation. Expression trees, including three-valued logic, are compared with a simple
+ * model in C, LIKE with a naive recursive matcher, and decimal division with long division. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -21,7 +20,7 @@ static uint64_t rnd(uint64_t n) {
     return (state_ >> 11) % n;
 }
 
-/* ---- trees: integers and booleans with NULLs and errors ---- */
+/* ---- expression trees: integers and booleans with NULLs and errors ---- */
 
 enum outcome { VALUE, IS_NULL, OVERFLOW, DIV_ZERO, ONE_OF_BOTH };
 struct model {
@@ -39,12 +38,12 @@ static int64_t interesting(void) {
     return some[rnd(KL_LEN(some))];
 }
 
-/* Both build the expression and compute it from the row, in plain C. `skip`: the model does not
- * evaluate this branch. */
+/* Each generator builds a random expression and stores in *m the result that the model computes for it from row `r`. */
 static struct kl_expr *gen_int(struct kl_expr_builder *b, const struct row *r, int depth, struct model *m);
 static struct kl_expr *gen_bool(struct kl_expr_builder *b, const struct row *r, int depth, struct model *m);
 
-/* Which of two errors comes is not promised. */
+/* Returns the error of whichever operand failed. If both failed with different errors, either error is acceptable,
+ * because the evaluation order is unspecified. */
 static struct model fail_either(struct model a, struct model b) {
     if (a.out > IS_NULL && b.out > IS_NULL && a.out != b.out) {
         return (struct model){ONE_OF_BOTH, 0};
@@ -52,11 +51,13 @@ static struct model fail_either(struct model a, struct model b) {
     return a.out > IS_NULL ? a : b;
 }
 
-/* A NULL that no row has a part in ends what is strict, whatever the row makes of the other side. */
+/* Returns true if `e` is a NULL that does not depend on the row, while `other` does depend on it. A strict operator
+ * then yields NULL without evaluating `other`. */
 static bool ends(const struct kl_expr *e, struct model m, const struct kl_expr *other) {
     return m.out == IS_NULL && !(e->flags & KL_EXPR_ROW) && (other->flags & KL_EXPR_ROW);
 }
 
+/* Returns the expected result of a BIGINT arithmetic operator. Computes in 128 bits to detect overflow. */
 static struct model model_arith(char op, struct model a, struct model b) {
     if (a.out > IS_NULL || b.out > IS_NULL) {
         return fail_either(a, b);
@@ -97,6 +98,7 @@ static struct kl_expr *gen_case(struct kl_expr_builder *b, const struct row *r, 
     return e;
 }
 
+/* Generates an integer expression: a leaf, a CASE, a COALESCE or an arithmetic operator. */
 static struct kl_expr *gen_int(struct kl_expr_builder *b, const struct row *r, int depth, struct model *m) {
     if (depth == 0 || rnd(5) == 0) {
         return leaf_int(b, r, m);
@@ -118,6 +120,7 @@ static struct kl_expr *gen_int(struct kl_expr_builder *b, const struct row *r, i
     return e;
 }
 
+/* Returns the expected result of a comparison. `op` is an index into the operator list of gen_bool. */
 static struct model model_cmp(int op, struct model a, struct model b) {
     if (a.out > IS_NULL || b.out > IS_NULL) {
         return fail_either(a, b);
@@ -144,6 +147,7 @@ static struct model model_logic(bool is_or, struct model a, struct model b) {
     return a.out == IS_NULL || b.out == IS_NULL ? (struct model){IS_NULL, 0} : (struct model){VALUE, !is_or};
 }
 
+/* Generates a boolean expression: AND, OR, NOT or a comparison of integers. */
 static struct kl_expr *gen_bool(struct kl_expr_builder *b, const struct row *r, int depth, struct model *m) {
     static const char *const ops[] = {"=", "<>", "<", "<=", ">", ">="};
     struct model x, y;
@@ -169,6 +173,7 @@ static struct kl_expr *gen_bool(struct kl_expr_builder *b, const struct row *r, 
     return e;
 }
 
+/* Checks that random expression trees produce the same value, NULL or error as the model. */
 static void trees_agree_with_the_model(void **state) {
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
@@ -214,6 +219,7 @@ static bool naive_like(const char *t, const char *p) {
     return *t && (*p == '_' || *p == *t) && naive_like(t + 1, p + 1);
 }
 
+/* Compares LIKE with the naive matcher on random strings and patterns. */
 static void like_agrees_with_the_textbook(void **state) {
     for (int round = 0; round < 200000; round++) {
         char t[12] = "", p[10] = "";
@@ -228,7 +234,7 @@ static void like_agrees_with_the_textbook(void **state) {
         while (slashes < np && p[np - 1 - slashes] == '\\') {
             slashes++;
         }
-        if (slashes % 2) { /* ends in the escape character: an error of its own */
+        if (slashes % 2) { /* a pattern that ends with the escape character is an error */
             continue;
         }
         const struct kl_like like = {.pattern = kl_slice_str(p), .escape = KL_S("\\")};
@@ -241,7 +247,8 @@ static void like_agrees_with_the_textbook(void **state) {
     }
 }
 
-/* ILIKE is LIKE of both in lower case, also where letters of other widths meet: the sign for kelvin is a k. */
+/* Checks that ILIKE equals LIKE on the lowercased operands, even if the two cases of a letter differ in byte length
+ * (the Kelvin sign folds to "k"). */
 static void ilike_agrees_with_like_in_lower_case(void **state) {
     static const char *const letters[][2] = {{"a", "a"}, {"A", "a"}, {"k", "k"}, {"K", "k"}, {"\u212a", "k"},
         {"\u00e9", "e"}, {"\u00c9", "e"}, {"%", "%"}, {"%", "%"}, {"_", "_"}};
@@ -296,7 +303,7 @@ static void decimals_are_exact(void **state) {
     }
 }
 
-/* Long division, digit by digit, at the scale that the quotient came out with. */
+/* Compares decimal division with digit-by-digit long division, rounded at the scale of the returned quotient. */
 static void quotients_are_rounded_once(void **state) {
     for (int round = 0; round < 50000; round++) {
         struct kl_dec a = random_dec(12), b = random_dec(12);
@@ -320,6 +327,7 @@ static void quotients_are_rounded_once(void **state) {
     }
 }
 
+/* Checks that a result with more than 38 digits loses fractional digits, and fails if its integer part does not fit. */
 static void wide_decimals_shrink_or_fail(void **state) {
     __int128 most = 0;
     for (int i = 0; i < 38; i++) {
@@ -341,8 +349,9 @@ static void wide_decimals_shrink_or_fail(void **state) {
     assert_int_equal(kl_expr__dec_mod((struct kl_dec){most, 0}, (struct kl_dec){7, 38}, &v, NULL), KL_OK);
 }
 
-/* ---- integers at their edges ---- */
+/* ---- integer boundary values ---- */
 
+/* Checks every arithmetic operator on the boundary values of SMALLINT, INT and BIGINT against the model. */
 static void integers_overflow_at_their_type(void **state) {
     static const uint8_t types[] = {KL_T_SMALLINT, KL_T_INT, KL_T_BIGINT};
     static const int64_t low[] = {INT16_MIN, INT32_MIN, INT64_MIN}, high[] = {INT16_MAX, INT32_MAX, INT64_MAX};
@@ -363,12 +372,14 @@ static void integers_overflow_at_their_type(void **state) {
     }
 }
 
+/* Checks that matching stays correct when patterns are evicted from the regex cache, and that the complexity limit
+ * rejects huge patterns but accepts realistic ones. */
 static void regular_expressions_hold_their_cache(void **state) {
     struct kl_arena arena;
     struct kl_buf out = {0};
     kl_arena_init(&arena, 0);
     for (int round = 0; round < 3; round++) {
-        for (int i = 0; i < 40; i++) { /* more patterns than are kept */
+        for (int i = 0; i < 40; i++) { /* more patterns than the cache holds */
             struct kl_eval ev = {.arena = &arena};
             char text[64];
             uint8_t type;

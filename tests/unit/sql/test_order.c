@@ -1,4 +1,5 @@
-/* Sorting by the bytes of keys gives the order that comparing them does, and keeps that of equal rows. */
+/* Tests that sorting by binary sort keys produces the same order as comparing the values, and that the sort is
+ * stable. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -20,7 +21,8 @@ static char texts[ROWS][KEYS][TEXT_BYTES];
 
 static size_t below(size_t n) { return (size_t)random() % n; }
 
-/* Texts share a beginning of that length. `odd`: some decimals have no number of 64 bits. */
+/* Returns a random value of `type`. Strings are written to `text` and start with a common prefix of `shared` bytes. If
+ * `odd` is set, decimals have mixed scales and some do not fit in 64 bits. */
 static struct kl_val draw_value(uint8_t type, size_t shared, bool odd, char *text) {
     static const int64_t ints[] = {INT64_MIN, -256, -1, 0, 1, 255, 256, 1 << 20, INT64_MAX};
     static const double reals[] = {-INFINITY, -1e300, -1.5, -0.0, 0.0, 5e-324, 1.5, INFINITY, NAN, -NAN};
@@ -50,6 +52,7 @@ static struct kl_val draw_value(uint8_t type, size_t shared, bool odd, char *tex
     }
 }
 
+/* Sorts random rows by up to three keys and checks each adjacent pair with kl_order_compare. */
 static void sorts_as_comparing_does(void **state) {
     static struct kl_order_item items[ROWS];
     for (unsigned seed = 0; seed < 600; seed++) {

@@ -1,5 +1,4 @@
-/* The plan cache: what shares a plan, what must not, how the cache stays small, what a hit costs.
- */
+/* Tests the plan cache: which statements share a plan, invalidation, eviction, and the cost of a cache hit. */
 #include "../seed.h"
 #include "test_plan_support.h"
 
@@ -8,7 +7,7 @@ static void tables(void) {
     RUN("CREATE USER TABLE app.t (id BIGINT PRIMARY KEY, a TEXT, n INT, d DECIMAL(10,2))");
 }
 
-/* Id of the plan that a statement gets. */
+/* Binds the statement and returns the ID of its plan. */
 static uint64_t plan_id(const char *sql, const struct kl_val *params, size_t n) {
     struct kl_sql_ctx ctx = db_ctx();
     struct kl_bound b;
@@ -22,6 +21,8 @@ static uint64_t plan_id(const char *sql, const struct kl_val *params, size_t n) 
 }
 #define ID(sql) plan_id(sql, NULL, 0)
 
+/* Checks that statements share a plan if they differ only in formatting or literal values, but not if their literal
+ * types or sessions differ. */
 static void sharing(void **state) {
     tables();
     uint64_t id = ID("SELECT a FROM app.t WHERE id = 1 AND a = 'x'");
@@ -35,7 +36,7 @@ static void sharing(void **state) {
     assert_int_not_equal(ID("SELECT n FROM app.t WHERE id = 1 AND a = 'x'"), id);
     uint64_t ins = ID("INSERT INTO app.t (id, a) VALUES (1, 'x')");
     assert_int_equal(ID("INSERT INTO app.t (id, a) VALUES (2, NULL), ('3', 4.5)"), ins);
-    /* another reader's world */
+    /* A different namespace, role or executor requires a different plan. */
     db.session.ns = KL_S("app");
     assert_int_not_equal(ID("SELECT a FROM app.t WHERE id = 1 AND a = 'x'"), id);
     db.session.ns = KL_S("default");
@@ -52,12 +53,15 @@ static void schema_changes(void **state) {
     RUN("INSERT INTO app.t (id, a) VALUES (1, 'x')");
     uint64_t id = ID("SELECT * FROM app.t WHERE id = 1");
     RUN("ALTER TABLE app.t DROP COLUMN n");
-    assert_int_equal(kl_plan_cache_size(db.cache), 2); /* emptied by the first statement that sees the new version */
+    /* stale plans remain until a statement sees the new catalog version */
+    assert_int_equal(kl_plan_cache_size(db.cache), 2);
     assert_int_not_equal(ID("SELECT * FROM app.t WHERE id = 1"), id);
     assert_int_equal(kl_plan_cache_size(db.cache), 1);
     FAILS("SELECT n FROM app.t WHERE id = 1", KL_E_EXEC, "column \"n\" does not exist");
 }
 
+/* Checks that a plan survives changes to unrelated tables, but not changes to a table that it reads directly or through
+ * a view. */
 static void unrelated_changes(void **state) {
     static const char query[] = "SELECT * FROM app.notes WHERE id = 1", of_view[] = "SELECT * FROM app.shown";
     tables();
@@ -76,16 +80,17 @@ static void unrelated_changes(void **state) {
     assert_int_not_equal(ID(of_view), id);
 }
 
+/* Checks statements that cannot use the plan of their fingerprint and are planned from their original text. */
 static void fallbacks(void **state) {
     tables();
     RUN("INSERT INTO app.t (id, a, n) VALUES (1, 'x', 7)");
-    /* the grammar wants a literal */
+    /* The grammar requires a literal here, so it cannot become a parameter. */
     ROWS("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'", "1");
     uint64_t id = ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'");
     assert_int_equal(ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'"),
-        id); /* kept under its text */
+        id); /* cached under its exact text */
     assert_int_not_equal(ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-02'"), id);
-    /* a value does not fit */
+    /* A literal cannot be converted to the column's type. */
     ROWS("SELECT id FROM app.t WHERE n = '7'", "1");
     FAILS_AT("SELECT id FROM app.t WHERE n = 'seven'", KL_E_TYPE, "invalid input syntax for type int", 32);
     FAILS_AT("SELECT id FROM app.t WHERE n = 'eight'", KL_E_TYPE, "\"eight\"", 32);
@@ -99,6 +104,8 @@ static void fallbacks(void **state) {
     assert_int_equal(plan_id("SELECT id FROM app.t WHERE `n` = $1", &p, 1), id);
 }
 
+/* Checks that the cache stays within its capacity, and that statements also run with a capacity of zero or without a
+ * cache. */
 static void eviction(void **state) {
     tables();
     char sql[100];
@@ -108,7 +115,7 @@ static void eviction(void **state) {
         RUN(sql);
         assert_true(kl_plan_cache_size(db.cache) <= 64);
         if (i % 10 == 0) {
-            assert_int_equal(ID("SELECT id FROM app.t"), hot); /* used, so kept */
+            assert_int_equal(ID("SELECT id FROM app.t"), hot); /* recently used, so not evicted */
         }
     }
     assert_int_equal(kl_plan_cache_size(db.cache), 64);
@@ -123,7 +130,7 @@ static void eviction(void **state) {
     RUN("INSERT INTO app.t (id) VALUES (1), (2)");
 }
 
-/* A plan outlives the cache and the snapshot that it came from. */
+/* Checks that a bound plan stays valid after its cache is freed and its table is dropped. */
 static void lifetime(void **state) {
     tables();
     struct kl_sql_ctx ctx = db_ctx();
@@ -137,10 +144,10 @@ static void lifetime(void **state) {
     assert_int_equal(b.plan->select->n_output, 1);
     assert_int_equal(b.n_vals, 1);
     kl_bound_release(&b);
-    kl_bound_release(&b); /* nothing left: nothing happens */
+    kl_bound_release(&b); /* a second release has no effect */
 }
 
-/* ---- by shape and as written: one meaning ---- */
+/* ---- planning by fingerprint and by original text must be equivalent ---- */
 static unsigned seed;
 static unsigned pick(unsigned n) {
     seed = seed * 1103515245 + 12345;
@@ -150,6 +157,7 @@ static unsigned pick(unsigned n) {
 static void number(struct kl_buf *b, int depth);
 static void text(struct kl_buf *b, int depth);
 
+/* Appends a random boolean expression with at most `depth` levels of nesting. */
 static void condition(struct kl_buf *b, int depth) {
     static const char *const cmp[] = {"=", "<", ">=", "<>"};
     switch (depth > 0 ? pick(7) : pick(2)) {
@@ -196,6 +204,7 @@ static void condition(struct kl_buf *b, int depth) {
     }
 }
 
+/* Appends a random numeric expression with at most `depth` levels of nesting. */
 static void number(struct kl_buf *b, int depth) {
     static const char *const leaves[] = {"id", "n", "d", "1", "-2", "1.50", "3e2", "0.125", "9223372036854775807",
         "'7'::int", "12345678901234567890", "NULL", "length(a)"};
@@ -235,6 +244,7 @@ static void number(struct kl_buf *b, int depth) {
     }
 }
 
+/* Appends a random string expression with at most `depth` levels of nesting. */
 static void text(struct kl_buf *b, int depth) {
     static const char *const leaves[] = {"a", "'hello'", "'it''s'", "E'\\n'", "$$q$$", "''", "'1'::text", "NULL"};
     if (depth <= 0) {
@@ -260,6 +270,7 @@ static void text(struct kl_buf *b, int depth) {
     }
 }
 
+/* Runs random queries once by fingerprint and once from their original text, and compares the result codes and rows. */
 static void one_meaning(void **state) {
     seed = unit_seed();
     tables();
@@ -278,7 +289,7 @@ static void one_meaning(void **state) {
         kl_buf_u8(&sql, 0);
         enum kl_rc rc = db_run(sql.data);
         char *rows = strdup(rc == KL_OK ? db_rows() : "");
-        kl_buf_clear(&expr); /* a backtick makes the same text one that has no shape */
+        kl_buf_clear(&expr); /* a backtick-quoted alias prevents fingerprinting of the same query */
         kl_buf_printf(&expr, "%.*s `t` %s", (int)(strstr(sql.data, " FROM app.t ") - sql.data) + 12, sql.data,
             strstr(sql.data, "WHERE"));
         kl_buf_u8(&expr, 0);
@@ -295,7 +306,7 @@ static void one_meaning(void **state) {
     assert_true(succeeded > 300);
 }
 
-/* What a hit costs, for whoever reads the output: speed is not asserted. */
+/* Prints the time that binding takes on a cache hit. The time is informational and is not asserted. */
 static void hit_cost(void **state) {
     static const char *const statements[] = {"SELECT id, a, n FROM app.t WHERE id = 12345",
         "INSERT INTO app.t (id, a, n) VALUES (1, 'hello world', 2)",

@@ -1,6 +1,6 @@
-/* What the binder's tests share: a store and a catalog in a fresh folder, tables made by binding
- * their DDL, and a database of rows in memory, so that a test can write a statement and read what
- * it does. */
+/* Shared fixture of the binder tests: a store and a catalog in a temporary directory, and a minimal executor that
+ * applies DDL to the catalog and keeps rows in memory. A test can run a statement and inspect its result in the global
+ * `db`. */
 #ifndef KL_TEST_SQL_PLAN_SUPPORT_H
 #define KL_TEST_SQL_PLAN_SUPPORT_H
 
@@ -37,22 +37,24 @@ static struct db {
     size_t n_rows;
     int64_t next_seq;
     struct kl_err err;
-    enum kl_plan_kind kind; /* of the last plan */
-    bool point;             /* and its access */
-    struct kl_buf out;      /* result of the last run */
+    enum kl_plan_kind kind; /* kind of the most recently bound plan */
+    bool point;             /* whether that plan is a primary key lookup */
+    struct kl_buf out;      /* result text of the most recent statement */
 } db;
 
+/* Returns a binder context for the current catalog snapshot, session and executor setting. */
 static inline struct kl_sql_ctx db_ctx(void) {
     return (struct kl_sql_ctx){.cache = db.cache, .cat = db.cat, .session = &db.session, .executor = db.executor};
 }
 
+/* Replaces `db.cat` with the latest catalog snapshot. */
 static inline void db_refresh(void) {
     kl_cat_release(db.cat);
     db.cat = kl_catalog_acquire(db.catalog);
 }
 
 /* ---- catalog changes ---- */
-/* Of a query that runs natively. */
+/* Creates a view in the catalog from a CREATE VIEW plan, whose query must use the native executor. */
 static inline enum kl_rc db_create_view(const struct kl_plan *p, uint32_t *ret_id) {
     struct kl_table_def def = *p->create;
     struct kl_column_def cols[16] = {0};
@@ -67,6 +69,7 @@ static inline enum kl_rc db_create_view(const struct kl_plan *p, uint32_t *ret_i
     return kl_cat_create_view(db.catalog, &def, p->replace, 1, ret_id, &db.err);
 }
 
+/* Applies a DDL plan to the catalog and commits it. On failure, aborts the change and returns the error. */
 static inline enum kl_rc db_change(const struct kl_plan *p) {
     enum kl_rc rc = kl_catalog_begin(db.catalog, db.batch, &db.err);
     uint32_t id, version;
@@ -130,10 +133,11 @@ struct mem_source {
     const struct kl_plan *plan;
     const int16_t *slots;
     size_t n_slots, at;
-    bool once; /* no table: one empty row */
+    bool once; /* unused; without a table, mem_next returns one empty row */
     const struct kl_val *key;
 };
 
+/* Returns whether the row has the given primary key. A NULL key matches every row. */
 static inline bool mem_key_is(const struct mem_row *r, const struct kl_val *key) {
     for (size_t i = 0; key && i < r->table->n_pk; i++) {
         if (!kl_val_same(&r->vals[r->table->pk[i]], &key[i])) {
@@ -143,12 +147,15 @@ static inline bool mem_key_is(const struct mem_row *r, const struct kl_val *key)
     return true;
 }
 
+/* Copies the columns listed in `slots` from a stored row into `row`, including the system columns _seq and _deleted. */
 static inline void mem_fill(const struct mem_row *r, const int16_t *slots, size_t n, struct kl_val *row) {
     for (size_t i = 0; i < n; i++) {
         row[i] = slots[i] >= 0 ? r->vals[slots[i]] : slots[i] == KL_COL_SEQ ? kl_val_i64(r->seq) : kl_val_bool(false);
     }
 }
 
+/* Source callback: returns the next matching row of the plan's table, or KL_E_END. Without a table, returns one empty
+ * row. */
 static inline enum kl_rc mem_next(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct mem_source *m = KL_CONTAINER_OF(s, struct mem_source, source);
     (void)err;
@@ -165,12 +172,15 @@ static inline enum kl_rc mem_next(struct kl_source *s, struct kl_val *row, struc
     }
     return KL_E_END;
 }
+
+/* Source callback that does nothing, because the source owns no resources. */
 static inline void mem_close(struct kl_source *s) { (void)s; }
 
 struct text_sink {
     struct kl_sink sink;
     size_t n_cols, n_rows;
 };
+/* Sink callback: appends the column names, types and flags to `db.out` as the header line. */
 static inline enum kl_rc text_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct text_sink *t = KL_CONTAINER_OF(s, struct text_sink, sink);
     (void)err;
@@ -183,6 +193,8 @@ static inline enum kl_rc text_begin(struct kl_sink *s, const struct kl_sink_col 
     }
     return KL_OK;
 }
+
+/* Sink callback: appends a row to `db.out` on a new line, with its values separated by "|". */
 static inline enum kl_rc text_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct text_sink *t = KL_CONTAINER_OF(s, struct text_sink, sink);
     (void)err;
@@ -198,11 +210,14 @@ static inline enum kl_rc text_row(struct kl_sink *s, const struct kl_val *vals, 
     t->n_rows++;
     return KL_OK;
 }
+
+/* Sink callback that does nothing at the end of a result. */
 static inline void text_end(struct kl_sink *s, uint64_t n) {
     (void)s;
     (void)n;
 }
 
+/* Returns an evaluation context for a bound statement, with the clock fixed at 2026-01-01 00:00:00 UTC. */
 static inline struct kl_eval db_eval(const struct kl_bound *b) {
     return (struct kl_eval){.params = b->vals,
         .n_params = b->n_vals,
@@ -212,6 +227,7 @@ static inline struct kl_eval db_eval(const struct kl_bound *b) {
         .arena = &db.arena};
 }
 
+/* Runs a SELECT over the rows in memory, and writes the result to `db.out`. */
 static inline enum kl_rc db_select(const struct kl_bound *b) {
     const struct kl_plan *p = b->plan;
     struct kl_eval ev = db_eval(b);
@@ -232,6 +248,7 @@ static inline enum kl_rc db_select(const struct kl_bound *b) {
     return kl_select_run(p->select, &ev, &src.source, &sink.sink, &limits, &db.err);
 }
 
+/* Runs an INSERT into the rows in memory, without checking for duplicate keys, and writes the row count to `db.out`. */
 static inline enum kl_rc db_insert(const struct kl_bound *b) {
     struct kl_eval ev = db_eval(b);
     for (size_t r = 0; r < b->n_rows; r++) {
@@ -253,6 +270,7 @@ static inline enum kl_rc db_insert(const struct kl_bound *b) {
     return KL_OK;
 }
 
+/* Runs an UPDATE or DELETE on the rows in memory, and writes the number of changed rows to `db.out`. */
 static inline enum kl_rc db_modify(const struct kl_bound *b) {
     struct kl_eval ev = db_eval(b);
     const struct kl_plan_dml *dml = b->plan->dml;
@@ -294,14 +312,15 @@ static inline enum kl_rc db_modify(const struct kl_bound *b) {
     return KL_OK;
 }
 
-/* Binds and runs. The result stands in db.out, an error in db.err. */
+/* Binds and runs a statement with parameters, and returns its result code. The result is stored in `db.out`, and an
+ * error in `db.err`. Statements other than SELECT, DML and basic DDL are only bound. */
 static inline enum kl_rc db_run_params(const char *sql, const struct kl_val *params, size_t n_params) {
     struct kl_sql_ctx ctx = db_ctx();
     struct kl_bound b;
     kl_arena_reset(&db.arena);
     kl_buf_clear(&db.out);
     kl_err_clear(&db.err);
-    /* An exact copy on the heap, so that a sanitizer sees what reads past it. */
+    /* Use a heap copy without a terminator, so that a sanitizer detects reads past the end. */
     size_t len = strlen(sql);
     char *copy = malloc(len ? len : 1);
     memcpy(copy, sql, len);
@@ -343,8 +362,11 @@ static inline enum kl_rc db_run_params(const char *sql, const struct kl_val *par
     kl_buf_u8(&db.out, 0);
     return rc;
 }
+
+/* Binds and runs a statement without parameters. See db_run_params(). */
 static inline enum kl_rc db_run(const char *sql) { return db_run_params(sql, NULL, 0); }
 
+/* Implements RUN: runs a statement and fails the test on error, reporting the caller's file and line. */
 static inline void ok_(const char *sql, const char *file, int line) {
     enum kl_rc rc = db_run(sql);
     if (rc != KL_OK) {
@@ -352,6 +374,8 @@ static inline void ok_(const char *sql, const char *file, int line) {
         fail_msg("%s: %s", kl_rc_name(rc), db.err.msg);
     }
 }
+
+/* Implements GIVES: runs a statement and checks that its whole output, including the header line, equals `want`. */
 static inline void gives_(const char *sql, const char *want, const char *file, int line) {
     ok_(sql, file, line);
     if (strcmp(db.out.data, want) != 0) {
@@ -359,7 +383,8 @@ static inline void gives_(const char *sql, const char *want, const char *file, i
     }
     assert_string_equal(db.out.data, want);
 }
-/* want_msg may be a part; position 0: any. */
+/* Implements FAILS and FAILS_AT: checks that a statement fails with `want` and a message that contains `want_msg`. Also
+ * checks the error position unless `position` is 0. */
 static inline void fails_(
     const char *sql, enum kl_rc want, const char *want_msg, int position, const char *file, int line) {
     enum kl_rc rc = db_run(sql);
@@ -374,11 +399,13 @@ static inline void fails_(
 #define GIVES(sql, want) gives_(sql, want, __FILE__, __LINE__)
 #define FAILS(sql, rc, msg) fails_(sql, rc, msg, 0, __FILE__, __LINE__)
 #define FAILS_AT(sql, rc, msg, at) fails_(sql, rc, msg, at, __FILE__, __LINE__)
-/* Rows without the line of columns. */
+/* Returns the rows of the most recent result, without the header line. */
 static inline const char *db_rows(void) {
     const char *nl = strchr(db.out.data, '\n');
     return nl ? nl + 1 : "";
 }
+
+/* Implements ROWS: runs a statement and checks that its rows, without the header line, equal `want`. */
 static inline void rows_(const char *sql, const char *want, const char *file, int line) {
     ok_(sql, file, line);
     if (strcmp(db_rows(), want) != 0) {
@@ -388,12 +415,14 @@ static inline void rows_(const char *sql, const char *want, const char *file, in
 }
 #define ROWS(sql, want) rows_(sql, want, __FILE__, __LINE__)
 
+/* Sets the session's user and role for the following statements. `user` is not copied. */
 static inline void db_as(const char *user, enum kl_role role) {
     db.session.user = db.session.actor = kl_slice_str(user);
     db.session.role = db.session.actor_role = role;
     db.session.acts_for_all = role == KL_ROLE_SERVICE;
 }
 
+/* Test setup: creates an empty store and catalog, with a root session that uses the native executor. Returns 0. */
 static inline int db_setup(void **state) {
     (void)state;
     memset(&db, 0, sizeof(db));
@@ -417,6 +446,7 @@ static inline int db_setup(void **state) {
     return 0;
 }
 
+/* Test teardown: frees the fixture and deletes its directory. Returns 0 on success. */
 static inline int db_teardown(void **state) {
     char command[600];
     (void)state;

@@ -1,4 +1,5 @@
-/* Finished reads against the rows that they stand for, over values that are few enough to try them all. */
+/* Tests read sets by comparing them with the rows that they cover. The value domain is small enough to enumerate every
+ * row. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -16,7 +17,7 @@ static void add_read(struct kl_reads *r, uint32_t table, uint64_t key, uint64_t 
     r->all[r->n++] = (struct kl_read){.shape = {table, 1, 1, {0}, 1}, .key = key, .lo = lo, .hi = hi};
 }
 
-/* One bit for each row of table 1. */
+/* Returns a bitmap of the rows of table 1 that the reads cover. */
 static uint64_t rows_of(const struct kl_read *reads, size_t n) {
     uint64_t rows = 0;
     for (size_t i = 0; i < n; i++) {
@@ -42,6 +43,7 @@ static const struct kl_read *random_reads(struct kl_reads *r, size_t most, size_
     return reads;
 }
 
+/* Checks that merging ranges preserves the covered rows, and that kl_reads_cover never reports coverage incorrectly. */
 static void merged_and_covered(void **state) {
     size_t covered = 0;
     for (int i = 0; i < 20000; i++) {

@@ -1,4 +1,5 @@
-/* A statement for the log: what stays, what never does. */
+/* Tests the redaction of statements and error messages for the log: the structure is preserved, and values never
+ * appear. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -23,6 +24,7 @@ static const char *redact(const char *sql, size_t max) {
     return text;
 }
 
+/* Checks that literals, passwords and comments are removed, and that the output is truncated at a malformed quote. */
 static void shapes(void **state) {
     (void)state;
     static const char *const cases[][2] = {
@@ -60,6 +62,7 @@ static void shapes(void **state) {
     }
 }
 
+/* Checks that values in error messages are redacted, while identifiers are preserved. */
 static void messages(void **state) {
     (void)state;
     static const char *const cases[][3] = {
@@ -96,7 +99,7 @@ static void cut(void **state) {
     assert_string_equal(redact("SELECT a", 0), "...");
 }
 
-/* A marker inside any kind of literal never comes out, wherever tokens are put. */
+/* Checks that a secret in any kind of literal or comment is not in the output, after a random sequence of tokens. */
 static void random_literals(void **state) {
     (void)state;
     static const char *const secrets[] = {"'SECRET'", "'a''SECRET'", "E'\\'SECRET'", "$$SECRET$$", "$x$ ' SECRET $x$",
@@ -118,7 +121,7 @@ static void random_literals(void **state) {
         const char *secret = secrets[(size_t)rand() % KL_LEN(secrets)];
         strcat(sql, secret);
         const char *out = redact(sql, 1000);
-        if (!quotes) { /* else the quote before may rightly have made it something else */
+        if (!quotes) { /* an earlier quote could legitimately turn the secret into another kind of token */
             assert_null(strstr(out, "SECRET"));
         }
         assert_true(strlen(out) <= 1003);

@@ -1,4 +1,5 @@
-/* Regular expressions: what their size and their sets may cost. What they mean is in tests/sql. */
+/* Tests the resource limits of regular expressions: pattern size, nesting and large character sets. Their semantics are
+ * tested in tests/sql. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -45,7 +46,7 @@ static bool matches(unsigned flags, const char *text, struct kl_steps *steps) {
     return ret;
 }
 
-/* 255 to the power of 20 rounds of nothing. */
+/* Checks that compilation terminates when nested counts would repeat an empty pattern 255^20 times. */
 static void what_is_empty_is_not_repeated(void **state) {
     static const char *const empty[] = {"", "()", "(?:|)", "(?:()())", "()\\1\\1"};
     for (size_t i = 0; i < KL_LEN(empty); i++) {
@@ -63,7 +64,8 @@ static void what_is_empty_is_not_repeated(void **state) {
     assert_false(matches(0, "a", NULL));
 }
 
-/* Each group refers to the last one twice: 2 to the power of 98 parts, all empty. */
+/* Checks that compilation fails if each group refers to the previous one twice, which would expand to 2^98 empty
+ * nodes. */
 static void references_to_references_end(void **state) {
     begin("()", 1);
     for (int i = 1; i < 99; i++) {
@@ -92,12 +94,14 @@ static void compiling_is_charged(void **state) {
     add("){2}", 1);
     struct kl_steps steps = kl_steps_brief();
     int tries = 0;
-    while (compile(0, &steps, &re) == KL_E_EXEC) { /* too complex, each time */
+    while (compile(0, &steps, &re) == KL_E_EXEC) {
+        /* each attempt fails as too complex, and uses up part of the budget */
         assert_in_range(++tries, 1, 10);
     }
     assert_int_equal(compile(0, &steps, &re), KL_E_COSTLY);
 }
 
+/* Checks character sets with unsorted and overlapping ranges, with and without case folding. */
 static void ranges_are_put_in_order(void **state) {
     begin("^[^яю\\u0410-\\u0420b-dЕ-Жa-cx\\u0420-\\u0425]$", 1);
     static const char *const in[] = {"я", "ю", "А", "Р", "Х", "Е", "a", "d", "x"};
@@ -121,7 +125,7 @@ static void ranges_are_put_in_order(void **state) {
     assert_false(matches(KL_REGEX_FOLD, "n", NULL));
 }
 
-/* 10,000 ranges that do not meet: a character costs what searching by halves does. */
+/* Checks that matching a character against a set of 10,000 disjoint ranges costs only a binary search. */
 static void a_large_set_costs_little_more(void **state) {
     char text[2001];
     begin("^[^", 1);
@@ -156,7 +160,8 @@ static void nested_looks_are_limited(void **state) {
     assert_false(matches(0, "yy", NULL));
 }
 
-/* Each would keep megabytes, and each level of look-around as much again. */
+/* Checks that large patterns are not cached. Each one would retain megabytes, and as much again for every level of
+ * lookaround. */
 static void large_patterns_are_not_kept(void **state) {
     struct kl_err err;
     size_t before = mallinfo2().uordblks + mallinfo2().hblkhd;

@@ -1,4 +1,4 @@
-/* Tokens, and what literals stand for. */
+/* Tests the SQL lexer: token kinds, the values of literals, and the nesting depth check. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -11,7 +11,7 @@
 
 static struct kl_arena arena;
 
-/* Tokens as kind and text: "w:select i:1". */
+/* Asserts that `sql` yields the tokens in `want`, each written as kind and text, such as "w:select i:1". */
 static void tokens(const char *sql, const char *want) {
     static const char kinds[] = "$wqsxoin?+p!";
     struct kl_lexer s;
@@ -33,6 +33,7 @@ static void tokens(const char *sql, const char *want) {
     free(copy);
 }
 
+/* Checks every token kind, including malformed and unterminated tokens. */
 static void kinds(void **state) {
     tokens("", "");
     tokens("Select a_1$b FROM \xc3\xa4\xc3\xb6", "w:Select w:a_1$b w:FROM w:\xc3\xa4\xc3\xb6");
@@ -54,6 +55,7 @@ static void kinds(void **state) {
     tokens("\\", "!:\\");
 }
 
+/* Asserts that the string literal `token` decodes to `want`, or is rejected if `want` is NULL. */
 static void string_is(const char *token, const char *want) {
     struct kl_lexer s;
     struct kl_tok t;
@@ -102,10 +104,11 @@ static void number_is(const char *text, bool negative, const char *want, uint8_t
     kl_buf_deinit(&b);
 }
 
+/* Checks the type and value of numeric literals, including those at the limits of BIGINT and DECIMAL. */
 static void numbers(void **state) {
     number_is("0", false, "0", KL_T_BIGINT);
     number_is("0000000000000000000000012", false, "12",
-        KL_T_DECIMAL); /* longer than any bigint: the slow road, the same value */
+        KL_T_DECIMAL); /* too many digits for BIGINT, so it is parsed as a DECIMAL with the same value */
     number_is("9223372036854775807", false, "9223372036854775807", KL_T_BIGINT);
     number_is("9223372036854775808", false, "9223372036854775808", KL_T_DECIMAL);
     number_is("9223372036854775808", true, "-9223372036854775808", KL_T_BIGINT);
@@ -135,7 +138,7 @@ static void bytes(void **state) {
     assert_int_equal(kl_sql__bytes(KL_S("zz"), &arena, &v), KL_E_INVALID_SQL);
 }
 
-/* ---- the guard ---- */
+/* ---- nesting depth check ---- */
 static char *repeat(const char *head, const char *unit, size_t n, const char *tail) {
     struct kl_buf b = {0};
     kl_buf_puts(&b, head);
@@ -179,7 +182,8 @@ static void flat(void **state) {
     assert_int_equal(depth_of("SELECT CASE", " WHEN a = 1 THEN b + 1", 20000, " END"), KL_OK);
 }
 
-/* PostgreSQL's scanner sees a deep expression where a simpler scanner would see quoted text. */
+/* Checks inputs in which a simpler lexer would see quoted text, while PostgreSQL's lexer sees a deeply nested
+ * expression. */
 static void depth_cannot_hide_in_quotes(void **state) {
     char *tag = repeat("$", "a", 300, "$"), *long_tag = repeat("SELECT ", tag, 1, "'");
     char *closed = repeat(long_tag, tag, 1, "");

@@ -1,5 +1,5 @@
-/* The native executor over rows in memory: its shapes against plain loops, its order against qsort,
- * its limits. */
+/* Tests the native executor on in-memory rows: filtering, projection, aggregates, resource limits, and sorting, which
+ * is compared with qsort. */
 #include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
@@ -23,7 +23,7 @@ static uint64_t rnd(uint64_t n) {
     return (state_ >> 11) % n;
 }
 
-/* ---- a source that overwrites its last row, a sink that keeps text ---- */
+/* ---- a source that invalidates its previous row, and a sink that stores rows as text ---- */
 
 struct table {
     struct kl_source source;
@@ -35,6 +35,8 @@ struct table {
     size_t fail_at;
 };
 
+/* Returns the next row, or the injected error. Overwrites the previous row's string first, to expose an executor that
+ * fails to copy it. */
 static enum kl_rc next_row(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct table *t = KL_CONTAINER_OF(s, struct table, source);
     memset(t->borrowed, '#', sizeof(t->borrowed));
@@ -72,6 +74,7 @@ static enum kl_rc sink_begin(struct kl_sink *s, const struct kl_sink_col *c, siz
     return KL_OK;
 }
 
+/* Stores the row as a line of values separated by "|". Fails once stop_after rows are stored, if that is set. */
 static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct sink *k = KL_CONTAINER_OF(s, struct sink, sink);
     assert_true(k->begun && !k->ended);
@@ -98,7 +101,7 @@ static void sink_end(struct kl_sink *s, uint64_t rows) {
     k->ended_with = rows;
 }
 
-/* ---- a statement under test ---- */
+/* ---- the statement under test ---- */
 
 struct fixture {
     struct kl_arena arena, eval_arena;
@@ -176,7 +179,7 @@ static enum kl_rc run(void) {
     struct kl_eval ev = {.arena = &f.eval_arena};
     size_t used = f.eval_arena.used;
     enum kl_rc rc = kl_select_run(&f.sel, &ev, &f.table.source, &f.sink.sink, &f.limits, &f.err);
-    assert_true(f.eval_arena.used <= used + (1 << 20)); /* rows do not pile up in it */
+    assert_true(f.eval_arena.used <= used + (1 << 20)); /* per-row allocations must not accumulate in the arena */
     assert_true(rc != KL_OK || (f.sink.begun && f.sink.ended && f.sink.ended_with == f.sink.n));
     return rc;
 }
@@ -204,6 +207,7 @@ static void five_rows(void) {
 
 /* ---- streaming ---- */
 
+/* Checks projection, WHERE, LIMIT and OFFSET in a query without sorting. */
 static void streams_filters_projects(void **state) {
     five_rows();
     out("k + 1");
@@ -213,7 +217,7 @@ static void streams_filters_projects(void **state) {
     expect("2|a!;3|NULL;2|z!");
     f.sel.limit = ex("1");
     expect("2|a!");
-    assert_int_equal(f.table.at, 2); /* it stopped pulling */
+    assert_int_equal(f.table.at, 2); /* the executor stopped reading from the source at the limit */
     f.sel.offset = ex("1");
     expect("3|NULL");
     f.sel.limit = ex("null::bigint");
@@ -241,6 +245,7 @@ static void limits_must_make_sense(void **state) {
     assert_int_equal(run(), KL_E_TYPE);
 }
 
+/* Checks that errors from an expression, the source and the sink reach the caller. */
 static void errors_pass_through(void **state) {
     five_rows();
     out("10 / (k - 2)");
@@ -261,6 +266,7 @@ static void errors_pass_through(void **state) {
 
 /* ---- order ---- */
 
+/* Checks sort directions, NULL placement and multiple sort keys, with and without LIMIT and OFFSET. */
 static void orders_as_postgresql(void **state) {
     five_rows();
     out("k");
@@ -296,6 +302,7 @@ static int compare_refs(const void *a, const void *b) {
     return c ? c : (x->at > y->at) - (x->at < y->at);
 }
 
+/* Compares the sorted output with qsort for random rows, limits and offsets. */
 static void order_agrees_with_qsort(void **state) {
     static struct ref refs[3000];
     out("k");
@@ -337,6 +344,7 @@ static void order_agrees_with_qsort(void **state) {
     }
 }
 
+/* Checks that the sort is stable, with and without LIMIT. */
 static void ties_keep_the_order_of_the_source(void **state) {
     for (size_t i = 0; i < 1000; i++) {
         put(i, (int64_t)(i % 3), "x", (int64_t)i * 100);
@@ -364,13 +372,14 @@ static void sorting_has_a_budget(void **state) {
     f.limits.max_sort_bytes = 50000;
     assert_int_equal(run(), KL_E_TOO_LARGE);
     assert_false(f.sink.begun);
-    f.sel.limit = ex("10"); /* only ten are kept, whatever passes through */
+    f.sel.limit = ex("10"); /* with a LIMIT, the sorter retains only ten rows regardless of the input size */
     assert_int_equal(run(), KL_OK);
     assert_int_equal(f.sink.n, 10);
 }
 
-/* ---- limits of a run ---- */
+/* ---- execution limits ---- */
 
+/* Checks that a scan of more than max_scan_rows rows fails with KL_E_COSTLY before anything reaches the sink. */
 static void a_long_scan_is_given_back(void **state) {
     for (size_t i = 0; i < 1000; i++) {
         put(i, (int64_t)i, "x", 0);
@@ -384,7 +393,7 @@ static void a_long_scan_is_given_back(void **state) {
     assert_int_equal(run(), KL_OK);
     assert_int_equal(f.sink.n, 1000);
     f.limits.max_scan_rows = 10;
-    f.sel.limit = ex("10"); /* short after all */
+    f.sel.limit = ex("10"); /* the LIMIT ends the scan within max_scan_rows */
     assert_int_equal(run(), KL_OK);
     assert_int_equal(f.sink.n, 10);
     f.sel.offset = ex("1");
@@ -424,6 +433,7 @@ static void agg(enum kl_agg_kind kind, const char *arg) {
     f.output[f.sel.n_output++] = e;
 }
 
+/* Checks COUNT, SUM, AVG, MIN and MAX on input with NULLs and on empty input. */
 static void aggregates_follow_postgresql(void **state) {
     five_rows();
     agg(KL_AGG_COUNT_STAR, NULL);
@@ -483,10 +493,11 @@ static void an_expression_over_aggregates(void **state) {
     expect("35");
 }
 
+/* Checks the result type of each aggregate, and that unsupported argument types are rejected. */
 static void aggregate_types(void **state) {
     static const struct {
         enum kl_agg_kind kind;
-        uint8_t arg, result; /* result 0: refused */
+        uint8_t arg, result; /* a result of 0 means that the argument type is rejected */
     } all[] = {{KL_AGG_SUM, KL_T_SMALLINT, KL_T_BIGINT}, {KL_AGG_SUM, KL_T_INT, KL_T_BIGINT},
         {KL_AGG_SUM, KL_T_BIGINT, KL_T_DECIMAL}, {KL_AGG_SUM, KL_T_FLOAT, KL_T_FLOAT}, {KL_AGG_SUM, KL_T_TEXT, 0},
         {KL_AGG_AVG, KL_T_INT, KL_T_DECIMAL}, {KL_AGG_AVG, KL_T_FLOAT, KL_T_DOUBLE}, {KL_AGG_AVG, KL_T_BOOLEAN, 0},

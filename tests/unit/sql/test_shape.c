@@ -1,4 +1,5 @@
-/* Shapes: what is replaced, what stays, what falls together. */
+/* Tests statement fingerprints: which literals become parameters, which are preserved, and when the rows of a VALUES
+ * list collapse into one. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -17,14 +18,15 @@ static size_t n_params;
 
 static void take(const char *sql) {
     size_t len = strlen(sql);
-    char *copy = kl_arena_alloc(&arena, len + 1); /* values borrow it */
+    char *copy = kl_arena_alloc(&arena, len + 1); /* the extracted values point into this copy */
     memcpy(copy, sql, len);
     struct kl_shape_input in = {
         .stmt = kl_slice(copy, len), .prefix = KL_S("pre"), .params = params, .n_params = n_params, .arena = &arena};
     assert_int_equal(kl_sql__shape(&in, &shape, &err), KL_OK);
 }
 
-/* The shape with its markers in angle brackets. */
+/* Asserts the statement's fingerprint, with parameter markers shown in angle brackets, and its extracted values,
+ * separated by "|". */
 static void gives(const char *sql, const char *want_shape, const char *want_vals) {
     struct kl_buf b = {0};
     take(sql);
@@ -77,10 +79,11 @@ static void values(void **state) {
     gives("select a;", "select a", "");
 }
 
+/* Checks literals that must not become parameters, and statements that cannot be fingerprinted. */
 static void stays(void **state) {
     gives("select date '2026-01-01', interval '5 minutes' + a", "select date '2026-01-01',interval '5 minutes'+a", "");
     gives("select timestamp(3) '2026-01-01'", "select timestamp(<i>)'2026-01-01'",
-        "3"); /* then refused by the parser, and planned as written */
+        "3"); /* the parser rejects this fingerprint, so the statement is planned from its original text */
     gives("select a::varchar(20), cast(b as numeric(10, 2)), 5", "select a::varchar(20),cast(b as numeric(10,2)),<i>",
         "5");
     gives("select a from t order by 1, 2 desc limit 3", "select a from t order by 1,2 desc limit<i>", "3");
@@ -107,6 +110,7 @@ static void stays(void **state) {
     unusable("select 999999999999999999999999999999999999999");
 }
 
+/* Checks that the rows of an INSERT collapse into one only if they all have the same structure. */
 static void rows(void **state) {
     gives("INSERT INTO t (a, b) VALUES (1, 'x')", "insert into t(a,b)values(<o>,<o>)", "1|x");
     assert_int_equal(shape.n_rows, 1);
@@ -126,7 +130,7 @@ static void rows(void **state) {
     gives("INSERT INTO t VALUES (1), (2) ON CONFLICT DO NOTHING", "insert into t values(<o>)on conflict do nothing",
         "1|2");
     assert_int_equal(shape.n_rows, 2);
-    /* what follows the list belongs to every row */
+    /* Values in the clauses after the VALUES list are repeated for every row. */
     gives("INSERT INTO t VALUES (1, 'a'), (2, 'b') ON CONFLICT (k) DO UPDATE SET v = t.v + 3 "
           "RETURNING v || 'x'",
         "insert into t values(<o>,<o>)on conflict(k)do update set v=t.v+<i>returning v||<s>", "1|a|3|x|2|b|3|x");
@@ -136,7 +140,7 @@ static void rows(void **state) {
     assert_int_equal(shape.n_values, 2);
     gives("INSERT INTO t VALUES (DEFAULT), (DEFAULT) RETURNING 5", "insert into t values(default)returning<i>", "5|5");
     assert_int_equal(shape.n_values, 1);
-    /* lists that are part of a query keep their rows */
+    /* A VALUES list that is part of a larger query does not collapse. */
     gives("INSERT INTO t SELECT 1 UNION VALUES (1), (2)", "insert into t select<i>union values(<i>),(<i>)", "1|1|2");
     assert_int_equal(shape.n_rows, 0);
     gives("INSERT INTO t VALUES (1), (2) LIMIT 1", "insert into t values(<i>),(<i>)limit<i>", "1|2|1");
@@ -144,7 +148,8 @@ static void rows(void **state) {
     gives("INSERT INTO t VALUES (1), (2) UNION ALL VALUES (3)", "insert into t values(<i>),(<i>)union all values(<i>)",
         "1|2|3");
     assert_int_equal(shape.n_rows, 0);
-    /* what would grow too large by it is planned as written */
+    /* If repeating the trailing values for every row would produce too many values, the statement is not
+     * fingerprinted. */
     struct kl_buf many = {0};
     kl_buf_puts(&many, "INSERT INTO t VALUES (1)");
     for (int i = 0; i < 100000; i++) {
@@ -176,12 +181,14 @@ static void rows(void **state) {
     gives("INSERT INTO t VALUES (1, (2), 'a' || 'b', ARRAY[1, 2])",
         "insert into t values(<o>,(<i>),<s>||<s>,array[<i>,<i>])", "1|2|a|b|1|2");
     gives("INSERT INTO t SELECT a FROM b WHERE c = 1", "insert into t select a from b where c=<i>", "1");
-    gives("INSERT (5) VALUES (1), (2)", "insert(<i>)values(<i>),(<i>)", "5|1|2"); /* no SQL, but no collapse either */
+    /* invalid SQL must not collapse either */
+    gives("INSERT (5) VALUES (1), (2)", "insert(<i>)values(<i>),(<i>)", "5|1|2");
     assert_int_equal(shape.n_rows, 0);
     unusable("INSERT INTO t VALUES (1), ");
     unusable("INSERT INTO t VALUES");
 }
 
+/* Checks that client parameters are merged with extracted literals, and that a missing parameter is an error. */
 static void user_params(void **state) {
     struct kl_val p[] = {kl_val_i64(7), kl_val_text(KL_S("x")), kl_val_double(0.5), kl_val_bool(true),
         kl_val_null(KL_T_NULL), kl_val_int(KL_T_DATE, 1)};
@@ -221,7 +228,7 @@ static void as_text(void **state) {
     assert_string_equal(text, "SELECT \"a`b\", /* ( */ CURRENT_USER     , t.current_user() -- ` \n, '`'");
 }
 
-/* A thousand rows collapse into one shape; how long that took is printed. */
+/* Checks that 1,000 rows collapse into one fingerprint, and prints the time that this takes. */
 static void speed(void **state) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "INSERT INTO chat.messages (id, role, content) VALUES ");

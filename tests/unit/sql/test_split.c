@@ -1,4 +1,4 @@
-/* A request's text into statements. */
+/* Tests splitting the SQL text of a request into statements. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,7 +12,7 @@
 static struct kl_arena arena;
 static struct kl_err err;
 
-/* want: the statements joined with a bar; NULL: only that it is taken apart. */
+/* Asserts that `sql` splits into the statements in `want`, which are separated by "|". */
 static void splits(const char *sql, const char *want) {
     struct kl_stmt_text *list;
     size_t n;
@@ -40,6 +40,7 @@ static void fails(const char *sql, size_t len, enum kl_rc rc, const char *msg) {
 }
 #define FAILS(sql, rc, msg) fails(sql, sizeof(sql) - 1, rc, msg)
 
+/* Checks that semicolons inside quotes, comments and the parentheses of EXECUTE AS USER do not end a statement. */
 static void statements(void **state) {
     splits("SELECT 1", "SELECT 1");
     splits(" ; ;SELECT 1;; SELECT 2 ;", "SELECT 1|SELECT 2");
@@ -57,6 +58,7 @@ static void statements(void **state) {
     splits("SELECT 'gr\xc3\xbc\xc3\x9f'; x", "SELECT 'gr\xc3\xbc\xc3\x9f'|x");
 }
 
+/* Checks the errors for empty input, unterminated quotes and comments, invalid bytes and exceeded limits. */
 static void refusals(void **state) {
     FAILS("", KL_E_EMPTY_SQL, "No SQL");
     FAILS(" ;; -- nothing\n /* at all */", KL_E_EMPTY_SQL, "No SQL");

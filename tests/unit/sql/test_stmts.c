@@ -1,5 +1,5 @@
-/* Statements of KalamDB's own grammar around PostgreSQL's: transactions, SET, indexes, constraints,
- * views, CREATE TABLE AS, every ALTER, comments, storages, listings. */
+/* Tests the statements that KalamDB parses with its own grammar instead of PostgreSQL's: transaction control, SET,
+ * indexes, constraints, views, CREATE TABLE AS, ALTER, COMMENT, storages and SHOW. */
 #include "test_plan_support.h"
 
 static struct kl_bound bound;
@@ -19,7 +19,7 @@ static void is_(struct kl_slice s, const char *want, int line) {
 }
 #define IS(s, want) is_(s, want, __LINE__)
 
-/* The hint of the last error. */
+/* Asserts that the hint of the last error contains `part`. */
 #define HINT(part)                                                                                                     \
     do {                                                                                                               \
         if (!strstr(db.err.hint, part)) {                                                                              \
@@ -88,6 +88,8 @@ static void timeout_is(const char *sql, const char *ms, int line) {
 }
 #define TIMEOUT(sql, ms) timeout_is(sql, ms, __LINE__)
 
+/* Checks SET and RESET: values of statement_timeout, settings with a fixed value, unsupported settings and
+ * permissions. */
 static void settings(void **state) {
     TIMEOUT("SET statement_timeout = 1500", "1500");
     TIMEOUT("SET SESSION Statement_Timeout TO '5s'", "5000");
@@ -141,6 +143,7 @@ static void make_tables(void) {
     RUN("CREATE VIEW app.v (x, y) AS SELECT id, room FROM app.m WHERE n > 3");
 }
 
+/* Checks CREATE INDEX and DROP INDEX: accepted syntax, unsupported options, errors and permissions. */
 static void indexes(void **state) {
     make_tables();
     struct kl_plan *p = plan("CREATE INDEX m_room ON app.m (room)");
@@ -282,6 +285,8 @@ static void default_is(const char *def, const char *want, int line) {
 }
 #define DEFAULT(def, want) default_is(def, want, __LINE__)
 
+/* Checks that constant DEFAULT expressions are folded, that others are stored as text, and that invalid ones are
+ * rejected. */
 static void defaults(void **state) {
     RUN("CREATE NAMESPACE app");
     DEFAULT("a INT DEFAULT 1 + 2 * 3", "7");
@@ -366,6 +371,7 @@ static void views(void **state) {
     RUN("DROP VIEW app.v");
 }
 
+/* Checks CREATE TABLE AS: column lists, options, WITH NO DATA, errors and permissions. */
 static void table_as(void **state) {
     make_tables();
     db.executor = KL_EXECUTOR_AUTO;
@@ -407,6 +413,7 @@ static struct kl_alter *alter(const char *sql, enum kl_alter_op op) {
     return p->alter;
 }
 
+/* Checks the plan and the errors of each ALTER TABLE operation. */
 static void alters(void **state) {
     make_tables();
     struct kl_alter *a;
@@ -478,6 +485,7 @@ static void alters(void **state) {
         "ALTER TABLE app.system_ ALTER n SET NOT NULL, ALTER n DROP DEFAULT", KL_E_UNSUPPORTED, "takes one operation");
 }
 
+/* Checks setting and removing comments on tables, views and columns. */
 static void comments(void **state) {
     make_tables();
     RUN("COMMENT ON TABLE app.m IS 'all of it'");
@@ -554,7 +562,7 @@ static void storages(void **state) {
     FAILS("STORAGE CHECK local", KL_E_PERMISSION_DENIED, "storage operations");
 }
 
-/* ---- listings ---- */
+/* ---- SHOW and DESCRIBE ---- */
 static void listings(void **state) {
     make_tables();
     assert_int_equal(plan("SHOW COLUMNS FROM app.m")->kind, KL_PLAN_DESCRIBE);
@@ -578,7 +586,7 @@ static void listings(void **state) {
     FAILS("SHOW CREATE TABLE app.m", KL_E_PERMISSION_DENIED, "SHOW CREATE TABLE");
 }
 
-/* What SHOW CREATE prints makes the same again. */
+/* Checks that running the output of SHOW CREATE TABLE recreates an identical table. */
 static void show_create(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.t (\"Id\" BIGINT DEFAULT SNOWFLAKE_ID(), b TEXT NOT NULL DEFAULT "
@@ -614,6 +622,7 @@ static void show_create(void **state) {
     ROWS("SHOW CREATE VIEW app.v", "app.v|CREATE VIEW app.v (one) AS SELECT b FROM app.t");
 }
 
+/* Checks that the schema history lists the columns of every schema version, with the change that affected each one. */
 static void history(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.t (a INT, b TEXT)");
@@ -645,7 +654,8 @@ static void history(void **state) {
     assert_null(line);
 }
 
-/* Cut anywhere, every statement is refused or means something; nothing is read past its end. */
+/* Checks that every prefix of a statement either binds or fails with a valid error position, and that the parser never
+ * reads past the end of its input. */
 static void cut_short(void **state) {
     static const char *const statements[] = {
         "CREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS i ON ONLY app.m USING btree (room ASC)",

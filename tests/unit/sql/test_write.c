@@ -1,6 +1,6 @@
-/* What a writing statement does besides plain rows: ON CONFLICT, RETURNING, CHECK, rows from a
- * query, TRUNCATE. A small writer over a table in memory calls what the real one calls, in the same
- * order; where the rows come from DuckDB, the query it is asked is compared. */
+/* Tests the clauses of write statements: ON CONFLICT, RETURNING, CHECK constraints, rows from a query, and TRUNCATE. A
+ * minimal writer for an in-memory table calls the same functions as the real writer, in the same order. If the rows
+ * would come from DuckDB, the tests check the generated SQL instead of running it. */
 #include "test_plan_support.h"
 
 #define MAX_GIVEN 64
@@ -26,6 +26,7 @@ static enum kl_rc given_row(struct kl_sink *s, const struct kl_val *vals, struct
 }
 static void given_end(struct kl_sink *s, uint64_t n) { (void)s, (void)n; }
 
+/* Runs the source query of a write statement with the native executor, and collects its result in query_rows. */
 static enum kl_rc run_query(const struct kl_bound *b) {
     struct kl_bound inner;
     memset(&given, 0, sizeof(given));
@@ -50,6 +51,7 @@ static void slots_of(const struct mem_row *r, struct kl_val *slots) {
     slots[r->table->n_cols] = kl_val_i64(r->seq);
 }
 
+/* Evaluates the RETURNING list for the row and appends the result to db.out. */
 static enum kl_rc answer(const struct kl_bound *b, const struct mem_row *r) {
     const struct kl_plan_write *w = b->plan->write;
     struct kl_eval ev = db_eval(b);
@@ -73,7 +75,8 @@ static enum kl_rc answer(const struct kl_bound *b, const struct mem_row *r) {
     return KL_OK;
 }
 
-/* Checks, then keeps the row, in a place of its own when at is NULL. */
+/* Validates the row's constraints, stores the row and evaluates RETURNING. Overwrites `at`, or appends a new row if
+ * `at` is NULL. */
 static enum kl_rc keep(const struct kl_bound *b, const struct kl_val *vals, struct mem_row *at) {
     struct kl_eval ev = db_eval(b);
     struct kl_val slots[20];
@@ -106,7 +109,8 @@ static bool same_key(const struct mem_row *r, const struct kl_val *vals, const u
     return n > 0;
 }
 
-/* The row that has the same key; *ret_index: which key, 0 the primary one. */
+/* Returns the row that has the same primary or unique key as `vals`, or NULL. Sets *ret_index to the ID of the violated
+ * index, or to 0 for the primary key. */
 static struct mem_row *conflicting(const struct kl_table *t, const struct kl_val *vals, uint32_t *ret_index) {
     for (size_t i = 0; i < db.n_rows; i++) {
         struct mem_row *r = &db.rows[i];
@@ -127,6 +131,7 @@ static struct mem_row *conflicting(const struct kl_table *t, const struct kl_val
     return NULL;
 }
 
+/* Inserts one row, applying ON CONFLICT if its key exists. Increments *count if a row was inserted or changed. */
 static enum kl_rc insert_one(const struct kl_bound *b, const struct kl_val *vals, size_t *count) {
     const struct kl_plan_conflict *c = b->plan->insert->conflict;
     const struct kl_table *t = b->plan->table;
@@ -173,6 +178,7 @@ static enum kl_rc write_insert(const struct kl_bound *b, size_t *count) {
     return rc;
 }
 
+/* Executes an UPDATE or DELETE, and adds the number of changed rows to *count. */
 static enum kl_rc write_change(const struct kl_bound *b, size_t *count) {
     const struct kl_plan_dml *dml = b->plan->dml;
     struct kl_eval ev = db_eval(b);
@@ -225,7 +231,7 @@ static enum kl_rc bind_params(const char *sql, const struct kl_val *params, size
     return kl_sql_bind(&ctx, kl_slice_str(sql), params, n, &db.arena, &bound, &db.err);
 }
 
-/* Rows of RETURNING, or the count. */
+/* Runs a write statement. Leaves the RETURNING rows in db.out, or the row count if there is no RETURNING clause. */
 static enum kl_rc write_params(const char *sql, const struct kl_val *params, size_t n_params) {
     size_t count = 0;
     enum kl_rc rc = bind_params(sql, params, n_params);
@@ -260,7 +266,7 @@ static void refused_(const char *sql, enum kl_rc want, const char *msg, int line
 }
 #define REFUSED(sql, rc, msg) refused_(sql, rc, msg, __LINE__)
 
-/* The query that DuckDB is asked holds this. */
+/* Asserts that the SQL generated for DuckDB as the statement's source query contains `part`. */
 static void asks_(const char *sql, const char *part, int line) {
     db.executor = KL_EXECUTOR_DUCKDB;
     if (bind_params(sql, NULL, 0) != KL_OK) {
@@ -277,7 +283,7 @@ static void asks_(const char *sql, const char *part, int line) {
 }
 #define ASKS(sql, part) asks_(sql, part, __LINE__)
 
-/* Returns the message of a statement that is to fail with every executor allowed. */
+/* Asserts that the statement fails with the expected code and message even if all executors are allowed. */
 static void auto_refused_(const char *sql, enum kl_rc want, const char *msg, int line) {
     db.executor = KL_EXECUTOR_AUTO;
     refused_(sql, want, msg, line);
@@ -359,6 +365,7 @@ static void returning(void **state) {
     REFUSED("INSERT INTO app.kv DEFAULT VALUES RETURNING k", KL_E_CONSTRAINT, "column 'k' cannot be NULL (row 1)");
 }
 
+/* Checks ON CONFLICT DO NOTHING and DO UPDATE with each kind of conflict target, and their errors. */
 static void conflicts(void **state) {
     tables();
     add_unique("kv", "kv_note_key", "note", true);
@@ -420,7 +427,7 @@ static void conflicts(void **state) {
         "not supported for STREAM tables");
 }
 
-/* An index that is still being built decides nothing yet. */
+/* Checks that an index that is still being built cannot be a conflict target. */
 static void building(void **state) {
     tables();
     add_unique("kv", "kv_note_key", "note", false);
@@ -430,7 +437,7 @@ static void building(void **state) {
         "no unique or exclusion constraint");
 }
 
-/* Many rows, one plan, with values of its own behind the list. */
+/* Checks that multi-row INSERTs share one plan even if they have different literals after the VALUES list. */
 static void collapsed_lists(void **state) {
     tables();
     WRITES("INSERT INTO app.kv (k, v) VALUES ('a', 1)", "1");
@@ -454,6 +461,7 @@ static void collapsed_lists(void **state) {
     assert_string_equal(db.out.data, "a|3|e|4\ne|3|NULL|4");
 }
 
+/* Checks that writes enforce CHECK constraints, and that invalid constraint expressions are rejected. */
 static void checks(void **state) {
     tables();
     add_check("kv", "kv_v_positive", "v > 0 -- said so");
@@ -493,6 +501,7 @@ static void checks(void **state) {
     }
 }
 
+/* Checks INSERT ... SELECT with the native executor, including defaults and mismatched column counts. */
 static void from_query(void **state) {
     tables();
     WRITES("INSERT INTO app.kv SELECT name, id FROM app.src WHERE id < 3 RETURNING *",
@@ -502,7 +511,7 @@ static void from_query(void **state) {
     WRITES("INSERT INTO app.src SELECT id + 100, name || '!', '5' FROM app.src ORDER BY name DESC "
            "LIMIT 2 RETURNING *",
         "102|two!|5|6|false\n103|three!|5|7|false");
-    /* * leaves out what nobody can insert */
+    /* The * omits system columns, which cannot be inserted. */
     WRITES("INSERT INTO app.kv (note, k) SELECT s.n, name FROM app.src s WHERE n = 10 ON CONFLICT "
            "(k) DO UPDATE SET v = kv.v + 90, note = EXCLUDED.note RETURNING *",
         "one|91|10|8|false");
@@ -532,6 +541,7 @@ static void from_query(void **state) {
     assert_true(kl_sql_leaves_default(&bound, 0, 0));
 }
 
+/* Checks the source queries that are generated for DuckDB from INSERT, UPDATE and DELETE statements. */
 static void asks_duckdb(void **state) {
     tables();
     RUN("CREATE SHARED TABLE app.public (v BIGINT, id BIGINT PRIMARY KEY)");
@@ -570,7 +580,7 @@ static void asks_duckdb(void **state) {
     ASKS("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)", "EXISTS");
 }
 
-/* Names that multiply are given up, not followed. */
+/* Checks that expanding * fails if nested queries produce too many columns or too many levels. */
 static void nested_stars(void **state) {
     struct kl_buf sql = {0};
     tables();
@@ -598,7 +608,7 @@ static void nested_stars(void **state) {
     kl_buf_u8(&all, 0);
     AUTO_REFUSED(all.data, KL_E_UNSUPPORTED, "name the columns");
     kl_buf_deinit(&sql);
-    /* but many arms of a UNION are one list */
+    /* A UNION with many branches has a single column list, so it is accepted. */
     kl_buf_clear(&all);
     kl_buf_puts(&all, "INSERT INTO app.kv SELECT * FROM (SELECT 'a' AS k, 1 AS v");
     for (int i = 0; i < 100; i++) {
@@ -610,6 +620,7 @@ static void nested_stars(void **state) {
     kl_buf_deinit(&all);
 }
 
+/* Checks the errors of write statements that contain a subquery, FROM or USING. */
 static void query_refusals(void **state) {
     tables();
     AUTO_REFUSED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
@@ -632,11 +643,12 @@ static void query_refusals(void **state) {
     AUTO_REFUSED(
         "UPDATE app.events SET d = (SELECT 'x') WHERE id = 'a'", KL_E_EXEC, "UPDATE not supported for STREAM tables");
     AUTO_REFUSED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
-    /* without DuckDB */
+    /* The native executor alone does not support these statements. */
     REFUSED("DELETE FROM app.kv WHERE k IN (SELECT name FROM app.src)", KL_E_UNSUPPORTED, "WHERE of DELETE");
     REFUSED("UPDATE app.kv SET v = 1 FROM app.src WHERE true", KL_E_UNSUPPORTED, "FROM");
 }
 
+/* Checks that the error position points to the offending token in the original statement. */
 static void positions(void **state) {
     static const struct {
         const char *sql, *at;
@@ -663,15 +675,16 @@ static void positions(void **state) {
     db.executor = KL_EXECUTOR_NATIVE;
 }
 
+/* Checks the permissions of write statements that also read other tables. */
 static void roles(void **state) {
     tables();
     RUN("CREATE TABLE app.public (id BIGINT PRIMARY KEY, v BIGINT) WITH (ACCESS_LEVEL='public')");
     db_as("u", KL_ROLE_USER);
-    /* to write needs the right to write, whatever else is read */
+    /* The target table requires write permission, regardless of what the statement reads. */
     AUTO_REFUSED("INSERT INTO app.public SELECT 1, 2", KL_E_PERMISSION_DENIED, "");
     AUTO_REFUSED("UPDATE app.public SET v = s.id FROM app.src s WHERE true", KL_E_PERMISSION_DENIED, "");
     AUTO_REFUSED("TRUNCATE app.public", KL_E_PERMISSION_DENIED, "");
-    /* and what is read, the right to read */
+    /* Every source table requires read permission. */
     AUTO_REFUSED("INSERT INTO app.src (id) SELECT id FROM app.private", KL_E_PERMISSION_DENIED, "");
     AUTO_REFUSED("INSERT INTO app.src (id) SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
     AUTO_REFUSED("INSERT INTO app.src (id) VALUES ((SELECT max(id) FROM app.private))", KL_E_PERMISSION_DENIED, "");
@@ -685,6 +698,7 @@ static void roles(void **state) {
     ASKS("INSERT INTO app.src SELECT id, 'x', max(v) FROM app.public GROUP BY id", "kl_scan_0");
 }
 
+/* Checks that TRUNCATE is planned as an unfiltered DELETE, and that unsupported forms are rejected. */
 static void truncates(void **state) {
     tables();
     static const char *const fine[] = {"TRUNCATE app.src", "TRUNCATE TABLE app.src",
@@ -721,6 +735,7 @@ static void assignments(void **state) {
     REFUSED("UPDATE app.kv SET v = excluded.v WHERE true", KL_E_EXEC, "missing FROM-clause entry");
 }
 
+/* Checks that a view cannot be the target of INSERT, UPDATE, DELETE or TRUNCATE. */
 static void views(void **state) {
     struct kl_column_def cols[] = {{.name = KL_S("k"), .type = KL_TYPE(TEXT), .nullable = true}};
     struct kl_table_def def = {.ns = KL_S("app"),

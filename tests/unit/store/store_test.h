@@ -1,5 +1,5 @@
-/* What the tests of the store share: a printed seed, random values of every column type, a fresh
- * folder. */
+/* Helpers for the store tests: a seeded random number generator, random values of every column type, and temporary
+ * stores. */
 #ifndef STORE_TEST_H
 #define STORE_TEST_H
 
@@ -20,7 +20,7 @@
 
 static uint64_t test_seed;
 
-/* splitmix64: the same seed gives the same run. KL_IT_SEED repeats one. */
+/* Returns the next number of a splitmix64 sequence. Set KL_IT_SEED to repeat a run. */
 static inline uint64_t rnd(void) {
     uint64_t z = (test_seed += 0x9e3779b97f4a7c15ull);
     z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9ull;
@@ -28,16 +28,20 @@ static inline uint64_t rnd(void) {
     return z ^ (z >> 31);
 }
 
+/* Returns a random number in [0, bound). */
 static inline uint64_t below(uint64_t bound) { return rnd() % bound; }
 
+/* Seeds the generator with the seed of this test run. */
 static inline void seed_from_env(void) { test_seed = unit_seed(); }
 
+/* Returns a random integer. One third of the results are boundary values. */
 static inline int64_t random_i64(void) {
     static const int64_t edges[] = {0, 1, -1, 127, -128, 255, 256, INT16_MIN, INT16_MAX, INT32_MIN, INT32_MAX,
         INT64_MIN, INT64_MAX, INT64_MIN + 1, INT64_MAX - 1};
     return below(3) == 0 ? edges[below(KL_LEN(edges))] : (int64_t)(rnd() >> below(64));
 }
 
+/* Returns a random double, which is often a special value such as NaN, infinity or negative zero. */
 static inline double random_double(void) {
     static const double edges[] = {
         0.0, -0.0, 1.0, -1.0, INFINITY, -INFINITY, NAN, -NAN, 5e-324, -5e-324, 1.7976931348623157e308, 1e-10, 1.5};
@@ -50,7 +54,8 @@ static inline double random_double(void) {
     return below(2) ? d : (double)(int64_t)below(2000) / 8 - 125;
 }
 
-/* Bytes that collide and escape often: few letters, many zeros and 0xff. */
+/* Returns up to `max` random bytes, allocated in `a`. Half of the results use only five byte values, including 0x00 and
+ * 0xff, so that collisions and escapes are frequent. */
 static inline struct kl_slice random_bytes(struct kl_arena *a, size_t max) {
     size_t n = below(max + 1);
     char *p = kl_arena_alloc(a, n + 1);
@@ -61,6 +66,8 @@ static inline struct kl_slice random_bytes(struct kl_arena *a, size_t max) {
     return kl_slice(p, n);
 }
 
+/* Returns a random non-NULL value of type `t`, allocated in `a`. Variable-length values have at most `max_len`
+ * bytes. */
 static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a, size_t max_len) {
     switch (t.id) {
     case KL_T_BOOLEAN:
@@ -95,7 +102,8 @@ static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a, s
     }
 }
 
-/* An empty folder of this name below KL_TEST_TMP, one a program. */
+/* Returns a directory path below KL_TEST_TMP that is unique to `name` and this process, after removing anything that
+ * exists there. The next call overwrites the returned string. */
 static inline const char *fresh_folder(const char *name) {
     static char path[512];
     snprintf(path, sizeof(path), "%s/store-%s-%d", KL_TEST_TMP, name, (int)getpid());
@@ -103,6 +111,7 @@ static inline const char *fresh_folder(const char *name) {
     return path;
 }
 
+/* Opens the store at `path`, or fails the test. The caller closes the store. */
 static inline struct kl_store *open_store(const char *path) {
     struct kl_store_options options = {.path = path, .write_buffer_bytes = 8 << 20};
     struct kl_store *s = NULL;
@@ -113,6 +122,7 @@ static inline struct kl_store *open_store(const char *path) {
     return s;
 }
 
+/* Commits the batch without syncing and clears it. Fails the test on error. */
 static inline void commit_one(struct kl_store *s, struct kl_batch *b) {
     struct kl_err err = {0};
     if (kl_store_commit(s, &b, 1, false, &err) != KL_OK) {
@@ -121,7 +131,7 @@ static inline void commit_one(struct kl_store *s, struct kl_batch *b) {
     kl_batch_clear(b);
 }
 
-/* A commit that removes [from, to), and `last` too unless it is empty. */
+/* Commits a synced batch that deletes the keys in [from, to), and also the key `last` unless it is empty. */
 static inline enum kl_rc remove_range(struct kl_store *s, enum kl_cf cf, struct kl_slice from, struct kl_slice to,
     struct kl_slice last, struct kl_err *err) {
     struct kl_batch *b = kl_batch_new(s);

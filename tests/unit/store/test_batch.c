@@ -1,7 +1,8 @@
-/* Batches against a model: random writes, save points, rollbacks and commits; every read and
- * iteration through the batch must equal the model, and the store must not change before the
- * commit. Numbers of a transaction and ranges: against the same operations with real numbers, key by
- * key. */
+/* Compares batches with a model under random writes, savepoints, rollbacks and commits. Every read and iteration
+ * through the batch must match the model, and the store must not change before the commit.
+ *
+ * Batches with provisional sequence numbers and range deletions are compared with the same operations applied key by
+ * key with final sequence numbers. */
 #include "store_test.h"
 #include <malloc.h>
 
@@ -9,8 +10,8 @@
 #define CFS 2
 #define DEPTH 4
 
-/* A value is a number; 0 is absent. Key i of a family is two letters, so that prefixes hold
- * several. */
+/* The expected value of each key in each column family; 0 means that the key is absent. Keys have two bytes, so that a
+ * one-byte prefix selects a group of keys. */
 struct model {
     uint32_t value[CFS][KEYS];
 };
@@ -50,6 +51,8 @@ static void write_random(void) {
     kl_batch_put(batch, family[f], key_of(i), kl_slice(bytes, sizeof(next) + next % 50));
 }
 
+/* Checks that reading each key through the batch returns the pending value, and that the store returns the committed
+ * value. */
 static void check_gets(void) {
     struct kl_buf buf = {0};
     for (unsigned f = 0; f < CFS; f++) {
@@ -71,7 +74,8 @@ static void check_gets(void) {
     kl_buf_deinit(&buf);
 }
 
-/* The next present key of the group at or after (step 1) / at or before (step -1) i, or -1. */
+/* Returns the first key in [low, high) that exists in the model, searching from `i` forward (step 1) or backward (step
+ * -1). Returns -1 if there is none. */
 static int present(const struct model *m, unsigned f, int i, int step, int low, int high) {
     for (; i >= low && i < high; i += step) {
         if (m->value[f][i]) {
@@ -89,7 +93,8 @@ static void check_position(struct kl_iter *it, const struct model *m, unsigned f
     }
 }
 
-/* Walks at random, in both directions, over one group of keys or all. */
+/* Moves an iterator randomly in both directions, over one prefix or over all keys, and compares each position with the
+ * model. */
 static void check_walk(bool through_batch) {
     const struct model *m = through_batch ? &now : &committed;
     unsigned f = (unsigned)below(CFS);
@@ -131,6 +136,7 @@ static void check_walk(bool through_batch) {
     kl_iter_free(it);
 }
 
+/* Performs one random action: a savepoint, rollback, commit, clear, check or series of writes. */
 static void step(void) {
     switch (below(12)) {
     case 0:
@@ -185,10 +191,10 @@ static void test_against_model(void **state) {
     }
 }
 
-/* ---- numbers of a transaction, and ranges ---- */
+/* ---- provisional sequence numbers and range deletions ---- */
 
-/* One operation, written twice: with own numbers into a batch that another one takes over, and with real ones key by
- * key into a second store. Both stores must hold the same in the end. */
+/* An operation that is applied twice: with provisional sequence numbers to a batch that is then appended to another
+ * batch, and with final numbers, key by key, to a second store. Both stores must end up with the same contents. */
 struct numbered {
     enum { PUT_ROW, DEL_ROW, PUT_PK, PUT_ENTRY, DEL_ENTRY, PUT_TEXT, DEL_RANGE, KINDS } kind;
     int64_t seq, origin, prev, to;
@@ -204,6 +210,8 @@ static struct kl_slice numbered_key(char out[9], char first, int64_t seq) {
     return kl_slice(out, 9);
 }
 
+/* Adds the operation to the batch. If `seqs` is not NULL, replaces provisional sequence numbers with final ones
+ * first. */
 static void write_numbered(struct kl_batch *b, const struct numbered *x, const struct kl_snowflake_block *seqs) {
     char key[9], value[9];
     struct kl_slice name = numbered_key(key, 'a', seqs != NULL ? kl_seq_taken(x->seq, seqs) : x->seq), place;
@@ -235,7 +243,7 @@ static void write_numbered(struct kl_batch *b, const struct numbered *x, const s
     case DEL_ENTRY:
         kl_batch_del_seq(b, KL_CF_IDX, name);
         return;
-    case PUT_TEXT: /* bytes that look like an own number */
+    case PUT_TEXT: /* data that only resembles a provisional sequence number must not be rewritten */
         place = numbered_key(value, 1, x->seq);
         kl_batch_put(b, KL_CF_IDX, place, place);
         return;
@@ -270,6 +278,8 @@ static void assert_same(struct kl_store *a, struct kl_store *b, enum kl_cf cf) {
     kl_iter_free(y);
 }
 
+/* Applies a random list of operations to both stores: to `appended` through kl_batch_append, and to `plain` one at a
+ * time. `real` holds final sequence numbers that the operations may refer to. */
 static void take_random(
     struct kl_store *taken, struct kl_store *plain, struct kl_snowflake *ids, int64_t *real, size_t n_real) {
     struct numbered ops[60];
@@ -312,6 +322,8 @@ static void take_random(
     kl_batch_free(one);
 }
 
+/* Checks that appending a batch with provisional sequence numbers and range deletions is equivalent to applying its
+ * operations individually. */
 static void test_numbers_and_ranges(void **state) {
     char folders[2][600];
     struct kl_store *stores[2];
@@ -339,6 +351,7 @@ static void test_numbers_and_ranges(void **state) {
     }
 }
 
+/* Checks that rolling back a savepoint with no writes after it leaves earlier writes intact. */
 static void test_rollback_without_writes(void **state) {
     kl_batch_clear(batch);
     n_saved = 0;
@@ -362,7 +375,8 @@ static void test_rollback_without_writes(void **state) {
     kl_buf_deinit(&buf);
 }
 
-/* Commands that write nothing (STREAM rows, conditions that nothing meets) leave their save points behind. */
+/* Checks that unused savepoints take no memory. Commands that write nothing to the store, such as STREAM inserts or
+ * updates that match no rows, never release their savepoints. */
 static void test_unused_save_points(void **state) {
     kl_batch_clear(batch);
     n_saved = 0;
@@ -374,6 +388,8 @@ static void test_unused_save_points(void **state) {
     kl_batch_clear(batch);
 }
 
+/* Checks that 3 MiB values can be read before and after a commit, and that a buffer that is too small causes
+ * KL_E_NOMEM. */
 static void test_large_values(void **state) {
     kl_batch_clear(batch);
     size_t n = 3u << 20;

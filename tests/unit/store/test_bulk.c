@@ -1,12 +1,12 @@
-/* Large commits by way of files: they leave what one write would leave, readers see all of one or nothing, and so does
- * a restart, whenever the process was killed. */
+/* Tests bulk commits, which ingest files instead of writing a batch. They must produce the same contents as an ordinary
+ * commit, and must be atomic both for concurrent readers and across a crash at any point. */
 #include "store_test.h"
 #include <dirent.h>
 #include <pthread.h>
 #include <signal.h>
 #include <sys/wait.h>
 
-#define KEYS 10500 /* of each of two families: enough for files */
+#define KEYS 10500 /* keys in each of two column families; enough for a bulk commit */
 
 static const char *folder;
 static const char *self;
@@ -15,6 +15,8 @@ static struct kl_scope scope_of(const char *user) {
     return (struct kl_scope){.shard = 3, .kind = KL_SCOPE_USER, .user = kl_slice_str(user)};
 }
 
+/* Commits `from` with the sequence numbers in `seqs`. Asserts that the batch is large if and only if `large` is set,
+ * and uses a bulk commit in that case. */
 static void commit_bulk(struct kl_store *s, struct kl_batch *from, const struct kl_snowflake_block *seqs, bool large) {
     struct kl_batch *to = kl_batch_new(s);
     struct kl_bulk *bulk = NULL;
@@ -33,12 +35,13 @@ static void commit_bulk(struct kl_store *s, struct kl_batch *from, const struct 
     kl_batch_free(to);
 }
 
-/* ---- the same as one write ---- */
+/* ---- equivalence with an ordinary commit ---- */
 
 static const struct kl_layout_col col = {.column_id = 1, .type = {.id = KL_T_BIGINT}};
 static struct kl_layout layout;
 
-/* Some of the keys come again, and were there before; some tables have few operations. */
+/* Adds a random operation to the batch. Some keys repeat within the batch or already exist in the store, and some
+ * tables get only a few operations. */
 static void add_random(struct kl_batch *b, int64_t seq, const int64_t *known, size_t n_known) {
     static const char *const users[] = {"ann", "bob", "\xff\xff"};
     struct kl_scope scope = scope_of(users[below(100) > 0 ? 0 : below(3)]);
@@ -107,6 +110,8 @@ static uint64_t digest(struct kl_store *s, struct kl_snapshot *snap) {
     return sum;
 }
 
+/* Applies the same batches to two stores, with and without bulk commits, and compares the contents. Also checks that
+ * older snapshots do not change. */
 static void test_like_one_write(void **state) {
     char other[600];
     int64_t known[200];
@@ -120,7 +125,7 @@ static void test_like_one_write(void **state) {
     }
     for (int round = 0; round < 4; round++) {
         bool large = round % 3 != 2;
-        uint32_t n = large ? 60000 : 300; /* of those with the same key one is left */
+        uint32_t n = large ? 60000 : 300; /* operations on the same key are deduplicated, so fewer remain */
         struct kl_batch *from = kl_batch_new(bulk), *to = kl_batch_new(plain);
         struct kl_snapshot *before = kl_snapshot_take(bulk);
         uint64_t was = digest(bulk, before);
@@ -150,9 +155,10 @@ static void test_like_one_write(void **state) {
     kl_dir_remove(other);
 }
 
-/* ---- all or nothing ---- */
+/* ---- atomicity ---- */
 
-/* Every key of two tables, and one that goes with the commit itself, has the number of the last commit. */
+/* Builds key `i` of the test table in column family `cf`. Each commit stores its version number under every key of two
+ * such tables, and under one metadata key in the ordinary part of the batch. */
 static struct kl_slice key_of(enum kl_cf cf, unsigned i, struct kl_key *key) {
     struct kl_scope scope = scope_of("ann");
     char text[8];
@@ -161,6 +167,7 @@ static struct kl_slice key_of(enum kl_cf cf, unsigned i, struct kl_key *key) {
     return kl_key_view(key);
 }
 
+/* Sets all test keys and the metadata key to `version` in one bulk commit. */
 static enum kl_rc commit_version(struct kl_store *s, uint32_t version, struct kl_err *err) {
     static const struct kl_snowflake_block none;
     struct kl_batch *from = kl_batch_new(s), *to = kl_batch_new(s);
@@ -196,7 +203,7 @@ static uint32_t get_version(struct kl_store *s, struct kl_snapshot *snap, enum k
     return version;
 }
 
-/* Of all keys of a family: UINT32_MAX when they differ. */
+/* Returns the version that all keys of the column family hold, or UINT32_MAX if they differ or some are missing. */
 static uint32_t scan_version(struct kl_store *s, struct kl_snapshot *snap, enum kl_cf cf) {
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = cf, .snap = snap});
     uint32_t first = 0, version, n = 0;
@@ -214,7 +221,8 @@ struct reading {
     _Atomic uint32_t seen, torn, backward;
 };
 
-/* The latest state never goes back, from one read to the next, and a snapshot is one state. */
+/* Reader thread. Counts reads that return an older version than a previous read, and snapshots that contain more than
+ * one version. */
 static void *read_meanwhile(void *arg) {
     struct reading *r = arg;
     struct kl_key key;
@@ -239,13 +247,14 @@ static void *read_meanwhile(void *arg) {
     return NULL;
 }
 
-/* Others commit meanwhile. */
+/* Writer thread. Performs small commits concurrently with the bulk commits. */
 static void *write_meanwhile(void *arg) {
     struct reading *r = arg;
     struct kl_batch *b = kl_batch_new(r->store);
     while (!r->stop) {
         kl_batch_put(b, KL_CF_META, KL_S("small"), KL_S("1"));
-        kl_batch_put(b, KL_CF_PK, KL_S("\xff"), KL_S("1234")); /* behind all others: nobody counts it */
+        /* sorts after all test keys, and is deleted again so that scans do not count it */
+        kl_batch_put(b, KL_CF_PK, KL_S("\xff"), KL_S("1234"));
         kl_batch_del(b, KL_CF_PK, KL_S("\xff"));
         KL_ASSERT(kl_store_commit(r->store, &b, 1, false, NULL) == KL_OK);
         kl_batch_clear(b);
@@ -254,6 +263,7 @@ static void *write_meanwhile(void *arg) {
     return NULL;
 }
 
+/* Checks that concurrent readers never see part of a bulk commit or a decreasing version. */
 static void test_readers_see_all_or_nothing(void **state) {
     struct reading r = {.store = open_store(folder)};
     struct kl_err err = {0};
@@ -279,9 +289,10 @@ static void test_readers_see_all_or_nothing(void **state) {
     kl_store_close(r.store);
 }
 
-/* ---- killed ---- */
+/* ---- crashes ---- */
 
-/* child FOLDER FIRST FAULT; prints the number of the last acknowledged version. */
+/* Runs the child process, whose arguments are "child DIRECTORY FIRST FAULT". Commits one version after another and
+ * writes each acknowledged version number to standard output. */
 static int child_main(const char *path, uint32_t version, const char *fault) {
     struct kl_store *s;
     kl_fault_set(*fault ? fault : NULL);
@@ -298,8 +309,9 @@ static int child_main(const char *path, uint32_t version, const char *fault) {
     }
 }
 
-/* Returns the last acknowledged version, or first - 1. after: acknowledged ones, then some time; UINT32_MAX: it dies by
- * itself. */
+/* Runs a child that commits versions from `first` on, and kills it at a random time after `after` acknowledgments. If
+ * `after` is UINT32_MAX, waits for `fault` to crash the child instead. Returns the last acknowledged version, or first
+ * - 1 if there is none. */
 static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) {
     int fds[2], status;
     char first_text[16];
@@ -320,7 +332,7 @@ static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) 
         last = got;
     }
     if (after != UINT32_MAX) {
-        nanosleep(&(struct timespec){.tv_nsec = (long)below(100000000)}, NULL); /* the moment is random */
+        nanosleep(&(struct timespec){.tv_nsec = (long)below(100000000)}, NULL); /* kill the child at a random time */
         kill(pid, SIGKILL);
     }
     while (read(fds[0], &got, sizeof(got)) == sizeof(got)) {
@@ -342,6 +354,8 @@ static uint32_t expect_whole(uint32_t acknowledged) {
     return version;
 }
 
+/* Checks that the store recovers a complete version after crashes at random times and at each stage of file
+ * ingestion. */
 static void test_killed(void **state) {
     uint32_t version = 0;
     for (int i = 0; i < 4; i++) {
@@ -351,7 +365,7 @@ static void test_killed(void **state) {
     for (size_t i = 0; i < KL_LEN(faults); i++) {
         uint32_t last = run_and_kill(version + 1, faults[i], UINT32_MAX);
         assert_int_equal(last, version);
-        if (i % 2 == 0) { /* and once more, while it is being finished */
+        if (i % 2 == 0) { /* crash again while recovery is completing the commit */
             run_and_kill(version + 2, "bulk.again:1!", UINT32_MAX);
         }
         assert_int_equal(expect_whole(last), version + 1);
@@ -359,9 +373,9 @@ static void test_killed(void **state) {
     }
 }
 
-/* ---- the log ---- */
+/* ---- operation files for log readers ---- */
 
-/* The only file of operations that there is. */
+/* Returns the number of the single .ops file in the bulk directory, and stores its path in `path`. */
 static uint64_t find_ops(char path[600]) {
     char bulk[560];
     uint64_t number = 0;
@@ -380,7 +394,8 @@ static uint64_t find_ops(char path[600]) {
     return number;
 }
 
-/* Whoever is behind in the log must not find the operations of another commit under the same number. */
+/* Checks that bulk commit numbers are never reused. Otherwise, a lagging log reader could find another commit's
+ * operations under the number that it expects. */
 static void test_numbers_are_new(void **state) {
     char path[600];
     uint64_t last = 0;
@@ -391,10 +406,11 @@ static void test_numbers_are_new(void **state) {
         uint64_t number = find_ops(path);
         assert_true(number > last);
         last = number;
-        assert_int_equal(unlink(path), 0); /* as when the disk is low */
+        assert_int_equal(unlink(path), 0); /* the store also deletes these files when disk space is low */
     }
 }
 
+/* Checks that a batch counts as large because of its size in bytes, even if it has few operations. */
 static void test_few_wide_values_are_large(void **state) {
     static char wide[1 << 20];
     const struct kl_scope scope = scope_of("ann");
@@ -416,20 +432,21 @@ static void test_few_wide_values_are_large(void **state) {
     kl_store_close(s);
 }
 
-/* ---- what fails ---- */
+/* ---- failures ---- */
 
+/* Injects a fault at each stage of a bulk commit, and checks which version is visible afterward. */
 static void test_failures(void **state) {
     struct kl_store *s = open_store(folder);
     struct kl_err err = {0};
     assert_ok(commit_version(s, 1, &err));
-    kl_fault_set("bulk.write:2"); /* the disk is full: nothing has happened */
+    kl_fault_set("bulk.write:2"); /* the disk fills while the files are written, so nothing is committed */
     assert_int_equal(commit_version(s, 2, &err), KL_E_DISK_FULL);
     kl_fault_set(NULL);
     assert_int_equal(scan_version(s, NULL, KL_CF_PK), 1);
-    kl_fault_set("bulk.take:4"); /* the files cannot be taken in: their operations are written as others are */
+    kl_fault_set("bulk.take:4"); /* if ingestion fails, the operations are applied as an ordinary write */
     assert_ok(commit_version(s, 3, &err));
     assert_int_equal(scan_version(s, NULL, KL_CF_PK), 3);
-    kl_fault_set("bulk.end:1"); /* half of it is there: nobody sees any of it before a restart */
+    kl_fault_set("bulk.end:1"); /* a partially applied commit stays invisible until a restart completes it */
     assert_int_equal(commit_version(s, 4, &err), KL_E_IO);
     kl_fault_set(NULL);
     assert_true(kl_store_failed(s));
@@ -439,9 +456,9 @@ static void test_failures(void **state) {
     kl_store_close(s);
     assert_int_equal(expect_whole(3), 4);
     s = open_store(folder);
-    kl_fault_set("store.room:2"); /* full when the files are there: they go again */
+    kl_fault_set("store.room:2"); /* the disk is full after the files were written, so they are deleted */
     assert_int_equal(commit_version(s, 5, &err), KL_E_DISK_FULL);
-    kl_fault_set("store.committed:1"); /* the record may be there, so its operations have to stay */
+    kl_fault_set("store.committed:1"); /* the commit record may be durable, so its operations must be retained */
     assert_int_equal(commit_version(s, 5, &err), KL_E_IO);
     kl_fault_set(NULL);
     kl_store_close(s);

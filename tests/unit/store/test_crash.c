@@ -1,7 +1,9 @@
-/* What survives. A child process (this program again) commits synced batches and reports each one
- * after it was acknowledged; it is killed at a random moment. After reopening, every acknowledged
- * batch is there and whole, and no other one is there in part, nor a commit of several. Then the log file is cut and
- * damaged by hand: a torn end opens, damage before acknowledged records does not. */
+/* Tests crash recovery. A child process, which is another instance of this program, commits synced batches and reports
+ * each acknowledgment until it is killed at a random time. After the store is reopened, every acknowledged batch must
+ * be complete, and no batch or multi-batch commit may be partially present.
+ *
+ * Other tests truncate or corrupt the write-ahead log directly. The store must open if the end of the log is torn, and
+ * must fail to open if corruption precedes acknowledged records. */
 #include "store_test.h"
 #include <dirent.h>
 #include <fcntl.h>
@@ -13,7 +15,8 @@
 static const char *folder;
 static const char *self;
 
-/* Batch n: 1 to 8 rows, spread over the families, of 20 to 3,000 bytes. */
+/* Returns the number of rows in batch `n`, from 1 to 8. The rows are spread over the column families and have 20 to
+ * 3,000 bytes. */
 static unsigned rows_of(uint32_t n) { return 1 + n * 7 % 8; }
 
 static struct kl_slice row_key(uint32_t n, unsigned row, char out[16]) {
@@ -32,8 +35,10 @@ static void fill(struct kl_batch *b, uint32_t n) {
     }
 }
 
-/* ---- the child: child FOLDER FIRST; prints the number of the last acknowledged batch ---- */
+/* ---- the child process, started as "child DIRECTORY FIRST" ---- */
 
+/* Commits batches from number `n` on until the process is killed. After each commit, writes the number of its last
+ * batch to standard output. */
 static int child_main(const char *path, uint32_t n) {
     struct kl_store *s;
     struct kl_store_options options = {.path = path, .write_buffer_bytes = 1 << 20};
@@ -42,7 +47,7 @@ static int child_main(const char *path, uint32_t n) {
     }
     struct kl_batch *b[3] = {kl_batch_new(s), kl_batch_new(s), kl_batch_new(s)};
     for (;;) {
-        size_t together = 1 + n % 3; /* commits of one to three batches */
+        size_t together = 1 + n % 3; /* each commit has one to three batches */
         for (size_t i = 0; i < together; i++) {
             fill(b[i], n + (uint32_t)i);
         }
@@ -57,7 +62,8 @@ static int child_main(const char *path, uint32_t n) {
     }
 }
 
-/* Returns the last acknowledged batch; first - 1 when there is none. */
+/* Runs a child that commits batches from `first` on, and kills it at a random time. Returns the last acknowledged
+ * batch, or first - 1 if there is none. */
 static uint32_t run_and_kill(uint32_t first) {
     int fds[2];
     char first_text[16];
@@ -77,7 +83,7 @@ static uint32_t run_and_kill(uint32_t first) {
     while (last + 1 - first < wanted && read(fds[0], &got, sizeof(got)) == sizeof(got)) {
         last = got;
     }
-    /* Not only right after an acknowledgement. */
+    /* Wait for a random time, so that the kill does not always directly follow an acknowledgment. */
     nanosleep(&(struct timespec){.tv_nsec = (long)below(1000000)}, NULL);
     kill(pid, SIGKILL);
     while (read(fds[0], &got, sizeof(got)) == sizeof(got)) {
@@ -90,7 +96,7 @@ static uint32_t run_and_kill(uint32_t first) {
     return last;
 }
 
-/* How many rows of batch n are there, checked. */
+/* Returns how many rows of batch `n` are in the store, and verifies the length and last byte of each. */
 static unsigned rows_there(struct kl_store *s, uint32_t n) {
     unsigned count = 0;
     for (unsigned row = 0; row < rows_of(n); row++) {
@@ -109,6 +115,8 @@ static unsigned rows_there(struct kl_store *s, uint32_t n) {
     return count;
 }
 
+/* Kills the child repeatedly, and checks that acknowledged batches are durable and that unacknowledged commits are
+ * atomic. */
 static void test_kill_during_commits(void **state) {
     uint32_t next = 0;
     int unacknowledged = 0;
@@ -118,10 +126,10 @@ static void test_kill_during_commits(void **state) {
         for (uint32_t n = 0; n < acknowledged_end; n++) {
             assert_int_equal(rows_there(s, n), rows_of(n));
         }
-        /* What was under way: a batch is there or not, and none is there without those before
-         * it. */
+        /* Each unacknowledged batch must be either complete or absent, and can be present only if all earlier batches
+         * are. */
         bool ended = false;
-        uint32_t commit = 1 + acknowledged_end % 3; /* batches of the commit that was under way */
+        uint32_t commit = 1 + acknowledged_end % 3; /* number of batches in the interrupted commit */
         for (uint32_t i = 1; i < commit; i++) {
             assert_int_equal(rows_there(s, acknowledged_end + i) > 0, rows_there(s, acknowledged_end) > 0);
         }
@@ -138,11 +146,11 @@ static void test_kill_during_commits(void **state) {
     print_message("%u batches, %d unacknowledged ones found\n", next, unacknowledged);
 }
 
-/* ---- damage to the log ---- */
+/* ---- log corruption ---- */
 
 enum { LOGGED = 100, LOG_ROW = 1000 };
 
-/* 100 synced commits of one row of about 1 KB, all of them in the log only. */
+/* Creates a store with 100 synced commits of one 1 KB row each, all of which exist only in the write-ahead log. */
 static void make_log(void) {
     kl_dir_remove(folder);
     struct kl_store *s = open_store(folder);
@@ -162,6 +170,8 @@ static void make_log(void) {
     kl_store_close(s);
 }
 
+/* Opens the newest write-ahead log file and returns its descriptor. Asserts that the file is larger than `least` bytes,
+ * and stores its size in *ret_size. */
 static int open_newest_log(off_t least, off_t *ret_size) {
     DIR *dir = opendir(folder);
     char path[1024] = "";
@@ -186,7 +196,7 @@ static int open_newest_log(off_t least, off_t *ret_size) {
 
 static int open_log(off_t *ret_size) { return open_newest_log(LOGGED * LOG_ROW, ret_size); }
 
-/* The first `want` rows and no others. */
+/* Asserts that the reopened store contains exactly the first `want` rows. */
 static void expect_rows(int want) {
     struct kl_store *s = open_store(folder);
     struct kl_iter_options options = {.cf = KL_CF_ROW};
@@ -217,18 +227,19 @@ static void test_torn_end_of_log(void **state) {
     for (int i = 0; i < 8; i++) {
         make_log();
         int fd = open_log(&size);
-        /* One that crosses a block of the log is some bytes longer: the cut keeps away from both ends of a record. */
+        /* A record that spans a log block boundary is a few bytes longer, so keep the truncation point away from both
+         * ends of a record. */
         off_t record = size / LOGGED, lost = i < 2 ? 0 : (off_t)below(10);
         off_t cut = i == 0 ? 1 : lost * record + 200 + (off_t)below((uint64_t)record - 400);
         assert_int_equal(ftruncate(fd, size - cut), 0);
         close(fd);
         expect_rows(LOGGED - 1 - (int)lost);
-        expect_rows(LOGGED - 1 - (int)lost); /* and stays so */
+        expect_rows(LOGGED - 1 - (int)lost); /* a second reopening finds the same rows */
     }
 }
 
-/* A commit of three batches that write to every family, cut off at every kind of place: all of it is
- * there or nothing. */
+/* Truncates the log at various points inside a commit of three batches that write to every column family, and checks
+ * that the commit is either complete or absent. */
 static void test_torn_commit_of_several_batches(void **state) {
     for (int i = 0; i < 12; i++) {
         make_log();
@@ -267,6 +278,7 @@ static void test_zeros_after_the_log(void **state) {
     expect_rows(LOGGED);
 }
 
+/* Checks that the store fails to open if a bit is flipped in the middle of the log. */
 static void test_damage_inside_the_log_is_refused(void **state) {
     off_t size;
     for (int i = 0; i < 5; i++) {
@@ -278,7 +290,7 @@ static void test_damage_inside_the_log_is_refused(void **state) {
         c ^= 0x10;
         assert_int_equal(pwrite(fd, &c, 1, at), 1);
         expect_refusal();
-        /* Refusing changed nothing: with the byte put right everything is there. */
+        /* The failed open must not have modified anything: once the byte is restored, all rows are present. */
         c ^= 0x10;
         assert_int_equal(pwrite(fd, &c, 1, at), 1);
         close(fd);
@@ -286,7 +298,7 @@ static void test_damage_inside_the_log_is_refused(void **state) {
     }
 }
 
-/* ---- a store whose commits are in a log elsewhere ---- */
+/* ---- a store without its own write-ahead log, as in a cluster ---- */
 
 static struct kl_store *open_without_log(const char *path) {
     struct kl_store *s = NULL;
@@ -307,7 +319,8 @@ static void commit_everywhere(struct kl_store *s, const char *key) {
     kl_batch_free(b);
 }
 
-/* child FOLDER FAMILY: writes one family out between two commits, and crashes. */
+/* Runs the child process for "write-out DIRECTORY FAMILY": flushes one column family between two commits, and then
+ * kills itself. */
 static void write_out_and_crash(const char *path, enum kl_cf cf) {
     struct kl_store *s = open_without_log(path);
     commit_everywhere(s, "before");
@@ -316,6 +329,8 @@ static void write_out_and_crash(const char *path, enum kl_cf cf) {
     kill(getpid(), SIGKILL);
 }
 
+/* Checks that flushing one column family of a store without a log flushes all of them, so that they are consistent
+ * after a crash. */
 static void test_without_a_log_all_families_are_of_one_moment(void **state) {
     for (int cf = 0; cf < KL_CF_COUNT; cf++) {
         char number[4];

@@ -1,4 +1,4 @@
-/* Keys: layout, order, taking apart, and every way in which key bytes can be wrong. */
+/* Tests store keys: byte layout, ordering, parsing, and the rejection of malformed keys. */
 #include "store_test.h"
 
 static struct kl_scope user_scope(uint16_t shard, struct kl_slice user) {
@@ -17,6 +17,7 @@ static void test_bytes_are_as_documented(void **state) {
     assert_memory_equal(k.data + k.len - 6, "\0\0\0\7pk", 6);
 }
 
+/* Checks that parsing a random primary key entry returns the scope, table and key that it was built from. */
 static void test_round_trip(void **state) {
     for (int i = 0; i < 20000; i++) {
         char user[KL_USER_ID_MAX], pk[KL_PK_MAX];
@@ -44,6 +45,7 @@ static void test_round_trip(void **state) {
     }
 }
 
+/* Checks that truncated keys, invalid scope kinds and oversized user IDs are reported as corrupt. */
 static void test_parse_refuses_what_is_no_key(void **state) {
     struct kl_scope scope = user_scope(1, KL_S("someone"));
     struct kl_scope ret;
@@ -59,7 +61,7 @@ static void test_parse_refuses_what_is_no_key(void **state) {
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
     k.data[2] = 3;
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
-    k.data[2] = KL_SCOPE_SHARED; /* with a user */
+    k.data[2] = KL_SCOPE_SHARED; /* a shared scope must not have a user ID */
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
     char big[400] = {0, 1, KL_SCOPE_USER, (char)(KL_USER_ID_MAX + 1)};
     assert_int_equal(kl_key_parse(kl_slice(big, sizeof(big)), &ret, &table, &rest), KL_E_CORRUPT);
@@ -81,7 +83,7 @@ static void test_rows_sort_by_table_and_seq(void **state) {
 }
 
 static void test_no_scope_contains_another(void **state) {
-    /* "a" and "ab", and a user whose id looks like the rest of another one's key. */
+    /* Some IDs are prefixes of others, and one looks like another ID followed by more key bytes. */
     static const char *users[] = {"a", "ab", "a\1", "b", "aa"};
     for (size_t i = 0; i < KL_LEN(users); i++) {
         for (size_t j = 0; j < KL_LEN(users); j++) {
@@ -95,6 +97,7 @@ static void test_no_scope_contains_another(void **state) {
     }
 }
 
+/* Checks that kl_key_next_prefix returns a key above all keys with the prefix, and fails if there is no such key. */
 static void test_next_prefix(void **state) {
     struct kl_key k = {.len = 3, .data = {1, 2, 3}};
     assert_true(kl_key_next_prefix(&k));

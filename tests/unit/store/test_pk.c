@@ -1,5 +1,5 @@
-/* Primary key encoding: byte order is value order for every key type and for composites, equal
- * values have equal bytes. */
+/* Tests the encoding of primary keys and index entries. For every key type and for composite keys, byte order must
+ * equal value order, and equal values must have equal encodings. */
 #include "store_test.h"
 
 static const struct kl_type key_types[] = {
@@ -30,7 +30,8 @@ static struct kl_slice encode(const struct kl_val *vals, size_t n, struct kl_buf
     return kl_buf_view(buf);
 }
 
-/* Of this test's own, so that the codec is not checked by what it may share a mistake with. */
+/* Compares doubles, with NaN last. This is independent of the product's comparison, which could share a bug with the
+ * encoder. */
 static int compare_doubles(double a, double b) {
     if (isnan(a) || isnan(b)) {
         return (isnan(a) ? 1 : 0) - (isnan(b) ? 1 : 0);
@@ -38,6 +39,7 @@ static int compare_doubles(double a, double b) {
     return (a > b) - (a < b);
 }
 
+/* Compares two non-NULL values of the same type and returns -1, 0 or 1. */
 static int compare(const struct kl_val *a, const struct kl_val *b) {
     switch (a->type) {
     case KL_T_BOOLEAN:
@@ -61,6 +63,7 @@ static int compare(const struct kl_val *a, const struct kl_val *b) {
     }
 }
 
+/* Checks for every key type that the encoded bytes sort like the values. */
 static void test_order_of_each_type(void **state) {
     struct kl_arena arena;
     struct kl_buf x = {0}, y = {0};
@@ -82,6 +85,7 @@ static void test_order_of_each_type(void **state) {
     kl_arena_deinit(&arena);
 }
 
+/* Checks that encoded keys of three random columns sort column by column. */
 static void test_order_of_composites(void **state) {
     struct kl_arena arena;
     struct kl_buf x = {0}, y = {0};
@@ -111,7 +115,7 @@ static void expect_bytes(struct kl_val v, const char *want, size_t n) {
     kl_buf_deinit(&buf);
 }
 
-/* These bytes are on disk: a change here is a change of format. */
+/* Checks the exact encoded bytes. They are stored on disk, so changing them changes the storage format. */
 static void test_bytes_are_as_documented(void **state) {
     expect_bytes(kl_val_bool(true), "\1", 1);
     expect_bytes(kl_val_int(KL_T_SMALLINT, -1), "\x7f\xff", 2);
@@ -130,6 +134,7 @@ static void test_bytes_are_as_documented(void **state) {
     expect_bytes(kl_val_text(KL_SLICE_NONE), "\0\0", 2);
 }
 
+/* Checks that a key longer than KL_PK_MAX is rejected and leaves the output buffer unchanged. */
 static void test_too_long(void **state) {
     struct kl_err err = {0};
     struct kl_buf buf = {0};
@@ -146,7 +151,7 @@ static void test_too_long(void **state) {
         assert_non_null(strstr(err.msg, "primary key is too long"));
         assert_int_equal(buf.len, 6);
     }
-    memset(text, 0, sizeof(text)); /* doubles when escaped */
+    memset(text, 0, sizeof(text)); /* each zero byte takes two bytes when escaped */
     struct kl_val zeros = kl_val_str(KL_T_BYTES, kl_slice(text, KL_PK_MAX / 2));
     assert_int_equal(kl_pk_encode(&zeros, 1, &buf, &err), KL_E_TOO_LARGE);
     struct kl_val many[KL_PK_MAX / 8 + 1];
@@ -181,11 +186,13 @@ static struct kl_slice encode_index(const struct kl_val *vals, size_t n, struct 
     return kl_buf_view(buf);
 }
 
-/* NULLs after every value and equal to each other. */
+/* Compares like compare(), except that NULLs are equal to each other and sort after all other values. */
 static int compare_nulls(const struct kl_val *a, const struct kl_val *b) {
     return a->null || b->null ? a->null - b->null : compare(a, b);
 }
 
+/* Checks that index entries sort like their values, including NULLs, and start with the encoding of their leading
+ * columns. */
 static void test_index_order_and_prefixes(void **state) {
     struct kl_arena arena;
     struct kl_buf x = {0}, y = {0};
@@ -222,6 +229,7 @@ static void test_index_bytes_are_as_documented(void **state) {
     kl_buf_deinit(&buf);
 }
 
+/* Checks the size limit of index entries, and that JSON cannot be indexed. */
 static void test_index_entry_too_long(void **state) {
     struct kl_err err = {0};
     struct kl_buf buf = {0};
@@ -229,7 +237,7 @@ static void test_index_entry_too_long(void **state) {
     memset(text, 'x', sizeof(text));
     struct kl_val v = kl_val_text(kl_slice(text, KL_PK_MAX - 8 - 3));
     assert_ok(kl_index_encode(&v, 1, &buf, &err));
-    /* The longest entry of the longest scope is a key. */
+    /* The longest entry must fit in a key even with the longest user ID. */
     struct kl_key key;
     struct kl_scope scope = {.shard = 1, .kind = KL_SCOPE_USER, .user = kl_slice(text, KL_USER_ID_MAX)};
     kl_key_index(&key, &scope, 7, kl_buf_view(&buf), 12345);

@@ -1,5 +1,4 @@
-/* The row codec: round trips over all types, the documented bytes, lineage, tombstones, and bytes
- * that lie. */
+/* Tests the row codec: round trips for all types, the documented byte layout, lineage, tombstones and corrupt input. */
 #include "store_test.h"
 
 static const struct kl_type column_types[] = {
@@ -32,6 +31,7 @@ struct sample {
     struct kl_arena arena;
 };
 
+/* Creates a random layout, header and values, and encodes the row after two filler bytes. */
 static void sample_init(struct sample *s) {
     memset(s, 0, sizeof(*s));
     kl_arena_init(&s->arena, 0);
@@ -73,6 +73,7 @@ static void assert_same_head(const struct kl_row_head *a, const struct kl_row_he
     assert_true(a->seq == b->seq && a->origin_seq == b->origin_seq && a->prev_seq == b->prev_seq);
 }
 
+/* Asserts that two values are identical, including the sign of zero and the scale of decimals. */
 static void assert_same_value(const struct kl_val *a, const struct kl_val *b) {
     assert_int_equal(a->type, b->type);
     assert_int_equal(a->null, b->null);
@@ -105,6 +106,7 @@ static void assert_same_value(const struct kl_val *a, const struct kl_val *b) {
     }
 }
 
+/* Checks that random rows decode to the header and values that were encoded. */
 static void test_round_trip(void **state) {
     for (int i = 0; i < 5000; i++) {
         struct sample s;
@@ -124,6 +126,8 @@ static void test_round_trip(void **state) {
     }
 }
 
+/* Checks that converting a row to a tombstone preserves its values and origin, and fails if the row is already a
+ * tombstone. */
 static void test_tombstone_keeps_values_and_lineage(void **state) {
     for (int i = 0; i < 2000; i++) {
         struct sample s;
@@ -150,6 +154,7 @@ static void test_tombstone_keeps_values_and_lineage(void **state) {
     }
 }
 
+/* Checks the encoding of a tombstone that is written without reading the old row, so that its origin is 0. */
 static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     const struct kl_layout_col cols[] = {{1, KL_TYPE(SMALLINT)}, {2, KL_TYPE(TEXT)}};
     const struct kl_val vals[] = {kl_val_int(KL_T_SMALLINT, 5), kl_val_null(KL_T_TEXT)};
@@ -160,7 +165,7 @@ static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     struct kl_err err;
     kl_layout_init(&l, 1, cols, KL_LEN(cols));
     assert_ok(kl_row_encode(&l, &head, vals, &row, &err));
-    const char want[] = {1, 3, 1, 100, 1, 2, 5, 0, 0, 0, 0, 0}; /* head, lineage, NULLs, columns */
+    const char want[] = {1, 3, 1, 100, 1, 2, 5, 0, 0, 0, 0, 0}; /* header, lineage, NULL bitmap, columns */
     assert_int_equal(row.len, sizeof(want));
     assert_memory_equal(row.data, want, sizeof(want));
     assert_ok(kl_row_open(&l, kl_buf_view(&row), 100, &view));
@@ -169,7 +174,7 @@ static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     kl_layout_deinit(&l);
 }
 
-/* These bytes are on disk: a change here is a change of format. */
+/* Checks the exact encoded bytes. They are stored on disk, so changing them changes the storage format. */
 static void test_bytes_are_as_documented(void **state) {
     const struct kl_layout_col cols[] = {
         {1, KL_TYPE(TEXT)},
@@ -204,7 +209,7 @@ static void test_bytes_are_as_documented(void **state) {
     kl_layout_deinit(&l);
 }
 
-/* Reads every column of whatever opens; a sanitizer sees any step outside. */
+/* Reads every column if the row can be opened, so that a sanitizer detects any out-of-bounds access. */
 static void read_all(const struct kl_layout *l, struct kl_slice row, int64_t seq) {
     struct kl_row_view view;
     if (kl_row_open(l, row, seq, &view) != KL_OK) {
@@ -227,12 +232,14 @@ static void read_all(const struct kl_layout *l, struct kl_slice row, int64_t seq
     }
 }
 
+/* Checks that truncated or extended rows are rejected, and that random corruption never causes an out-of-bounds
+ * read. */
 static void test_damaged_bytes(void **state) {
     for (int i = 0; i < 2000; i++) {
         struct sample s;
         sample_init(&s);
         struct kl_slice row = sample_bytes(&s);
-        /* On the heap in exactly its size, for the sanitizer. */
+        /* Use tightly sized heap copies, so that the sanitizer detects reads past the end. */
         char *copy = malloc(row.len + 1);
         for (size_t n = 0; n < row.len; n += 1 + below(3)) {
             char *cut = malloc(n + 1);
@@ -268,16 +275,17 @@ static void test_bad_heads(void **state) {
     assert_int_equal(head.schema_version, 5);
     assert_true(head.origin_seq == 10 && head.prev_seq == 0);
     expect_bad_head("", 0, 10);
-    expect_bad_head("\2\0\5", 3, 10); /* a format of the future */
+    expect_bad_head("\2\0\5", 3, 10); /* an unknown format version */
     expect_bad_head("\1\4\5", 3, 10); /* an unknown flag */
     expect_bad_head("\1\0\5", 3, -1);
-    expect_bad_head("\1\2\5\x0b\1", 5, 10); /* an origin before time */
+    expect_bad_head("\1\2\5\x0b\1", 5, 10); /* the origin sequence number would be negative */
     expect_bad_head("\1\2\5\1\x0b", 5, 10);
     expect_bad_head("\1\2\5\1", 4, 10);
-    expect_bad_head("\1\0\xff\xff\xff\xff\x1f", 7, 10); /* version above 32 bits */
+    expect_bad_head("\1\0\xff\xff\xff\xff\x1f", 7, 10); /* the schema version exceeds 32 bits */
     expect_bad_head("\1\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", 14, 10);
 }
 
+/* Checks that a row cannot be opened with the layout of a different schema version. */
 static void test_other_schema_version(void **state) {
     const struct kl_layout_col cols[] = {{1, KL_TYPE(INT)}};
     struct kl_layout l, other;
@@ -295,6 +303,7 @@ static void test_other_schema_version(void **state) {
     kl_layout_deinit(&other);
 }
 
+/* Checks that a row of exactly KL_ROW_MAX_BYTES is accepted, and that a failed encoding leaves the buffer unchanged. */
 static void test_size_limit(void **state) {
     const struct kl_layout_col cols[] = {{1, KL_TYPE(TEXT)}, {2, KL_TYPE(BYTES)}};
     struct kl_layout l;

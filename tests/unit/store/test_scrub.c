@@ -1,9 +1,9 @@
-/* What was deleted is in no file of the store any more: values, keys, and what only the log has. */
+/* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
 #include "store_test.h"
 
 #include <dirent.h>
 
-#define SECRET_BYTES 64 /* random, so that no compression hides them */
+#define SECRET_BYTES 64 /* the secret is random, so that compression cannot hide it from the search */
 
 static struct kl_store *store;
 static const char *folder;
@@ -33,6 +33,7 @@ static bool in_file(const char *name) {
     return found;
 }
 
+/* Returns how many files in the store's directory and its log archive contain the secret. */
 static int files_with_secret(void) {
     int n = 0;
     for (int archived = 0; archived <= 1; archived++) {
@@ -85,11 +86,12 @@ static void delete_secrets(void) {
     commit(KL_CF_META, KL_S("m"), KL_SLICE_NONE, true);
 }
 
+/* Checks that deleted data remains in the files until a scrub removes it, and that other keys survive. */
 static void nothing_stays(void **state) {
     struct kl_err err;
     for (int round = 0; round < 3; round++) {
         write_secrets();
-        if (round > 0) { /* in table files, named by the manifest */
+        if (round > 0) { /* reopening moves the data to table files, which the manifest lists */
             kl_store_close(store);
             store = open_store(folder);
         }
@@ -117,7 +119,7 @@ static void waits_for_readers(void **state) {
     assert_int_equal(files_with_secret(), 0);
 }
 
-/* The one file has keys before and after the range, and none in it. */
+/* Checks scrubbing when a table file has keys before and after the scrubbed range, but none inside it. */
 static void leaves_files_around_it(void **state) {
     struct kl_err err;
     commit(KL_CF_ROW, KL_S("t1"), KL_S("stays"), false);

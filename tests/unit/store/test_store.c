@@ -1,5 +1,4 @@
-/* The database: commits and reopening, point reads, snapshots, iterators over the store, range
- * deletion, failures. */
+/* Tests the store: commits, reopening, point reads, snapshots, iterators, range deletion and failures. */
 #include "store_test.h"
 #include <rocksdb/c.h>
 #include <unistd.h>
@@ -32,7 +31,7 @@ static void put(enum kl_cf cf, const char *key, const char *value) {
     kl_batch_free(b);
 }
 
-/* NULL: absent. */
+/* Asserts that `key` has `value` in the snapshot, or is absent if `value` is NULL. */
 static void expect_at(struct kl_snapshot *snap, enum kl_cf cf, const char *key, const char *value) {
     struct kl_pinned p = {0};
     struct kl_err err = {0};
@@ -61,7 +60,7 @@ static void test_commit_get_reopen(void **state) {
     }
 }
 
-/* As when many clients send long INSERTs at once. */
+/* Commits three 30 MiB batches together, as happens when many clients send large INSERTs concurrently. */
 static void test_large_batches_together(void **state) {
     struct kl_batch *b[3];
     size_t n = 30u << 20;
@@ -82,7 +81,7 @@ static void test_large_batches_together(void **state) {
     free(big);
 }
 
-/* A data directory from before there were secondary indexes. */
+/* Checks that a data directory that predates the column family for secondary indexes can be opened. */
 static void test_a_folder_without_the_index_family(void **state) {
     static const char *const now[] = {"default", "meta", "row", "pk", "idx", "seg", "dead", "log"};
     put(KL_CF_META, "m", "1");
@@ -110,13 +109,14 @@ static void test_a_folder_without_the_index_family(void **state) {
     expect(KL_CF_IDX, "i", "3");
 }
 
+/* Checks that the batches of one commit are applied in order, and that empty batches are allowed. */
 static void test_several_batches(void **state) {
     struct kl_batch *b[4];
     struct kl_err err = {0};
     for (int i = 0; i < 4; i++) {
         b[i] = kl_batch_new(store);
     }
-    assert_ok(kl_store_commit(store, b, 4, true, &err)); /* nothing to do */
+    assert_ok(kl_store_commit(store, b, 4, true, &err)); /* committing only empty batches succeeds */
     assert_ok(kl_store_commit(store, NULL, 0, true, &err));
     kl_batch_put(b[0], KL_CF_ROW, KL_S("k"), KL_S("first"));
     kl_batch_put(b[2], KL_CF_ROW, KL_S("k"), KL_S("second"));
@@ -131,6 +131,7 @@ static void test_several_batches(void **state) {
     }
 }
 
+/* Checks that point reads and iterators on a snapshot do not see later commits. */
 static void test_snapshot_stays(void **state) {
     put(KL_CF_ROW, "a1", "old");
     struct kl_snapshot *snap = kl_snapshot_take(store);
@@ -152,6 +153,7 @@ static void test_snapshot_stays(void **state) {
     kl_snapshot_release(store, NULL);
 }
 
+/* Checks that an iterator returns only keys with its prefix in both directions, including prefixes that end in 0xff. */
 static void test_iterator_keeps_to_its_prefix(void **state) {
     static const char *keys[] = {"a", "b", "b1", "b2", "b\xff", "b\xff\xff", "c", "\xff", "\xff\x01"};
     for (size_t i = 0; i < KL_LEN(keys); i++) {
@@ -178,12 +180,14 @@ static void test_iterator_keeps_to_its_prefix(void **state) {
         }
         assert_int_equal(forward, cases[i].count);
         assert_int_equal(backward, cases[i].count);
-        kl_iter_seek(it, KL_S("")); /* below the prefix: its first key */
+        kl_iter_seek(it, KL_S("")); /* seeking below the prefix finds the first key with the prefix */
         assert_int_equal(kl_iter_valid(it), cases[i].count > 0);
         kl_iter_free(it);
     }
 }
 
+/* Checks that a range deletion is durable and does not affect older snapshots, later writes or other column
+ * families. */
 static void test_delete_range(void **state) {
     put(KL_CF_ROW, "p1", "x");
     put(KL_CF_ROW, "p2", "x");
@@ -212,10 +216,11 @@ static unsigned number(struct kl_iter *it) {
     return (unsigned)atoi(text);
 }
 
-/* Keys that come at the end and go at the start, in spans, as rows that are flushed do. */
+/* Appends keys at the end and deletes ranges from the start, as flushing rows to segments does, and checks iteration
+ * after each step. */
 static void test_delete_spans(void **state) {
     char text[3][16];
-    unsigned first = 0, end = 0; /* of the keys that are there */
+    unsigned first = 0, end = 0; /* the existing keys are numbered [first, end) */
     for (int step = 0; step < 400; step++) {
         for (unsigned n = (unsigned)below(20); n > 0; n--) {
             snprintf(text[0], sizeof(text[0]), "p%05u", end++);
@@ -285,6 +290,7 @@ static void expect_refusal(struct kl_batch **b, size_t n) {
     assert_int_equal(remove_range(store, KL_CF_ROW, KL_S("a"), KL_S("b"), KL_SLICE_NONE, &err), KL_E_IO);
 }
 
+/* Checks that the store is read-only after a failed commit until it is reopened. */
 static void test_a_failed_commit_stops_writes(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     struct kl_err err = {0};
@@ -294,7 +300,7 @@ static void test_a_failed_commit_stops_writes(void **state) {
     assert_false(kl_store_failed(store));
     assert_int_equal(kl_store_commit(store, &b, 1, true, &err), KL_E_IO);
     expect_refusal(&b, 1);
-    expect(KL_CF_ROW, "before", "1"); /* reads go on */
+    expect(KL_CF_ROW, "before", "1"); /* reads still work */
     kl_batch_free(b);
     reopen();
     assert_false(kl_store_failed(store));
@@ -303,7 +309,7 @@ static void test_a_failed_commit_stops_writes(void **state) {
     put(KL_CF_ROW, "after", "1");
 }
 
-/* Unlike a failed commit, a full disk is over when there is room again. */
+/* Checks that, unlike a failed commit, a full disk blocks writes only until space is available again. */
 static void test_a_full_disk_refuses_writes_until_there_is_room(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     struct kl_err err = {0};
@@ -325,7 +331,7 @@ static void test_a_full_disk_refuses_writes_until_there_is_room(void **state) {
     expect(KL_CF_ROW, "late", "1");
 }
 
-/* Neither batch is in the store, nor after a restart. */
+/* Checks that neither batch of a failed commit is in the store after a restart. */
 static void test_a_failed_commit_of_two_batches_leaves_none(void **state) {
     struct kl_batch *b[2] = {kl_batch_new(store), kl_batch_new(store)};
     kl_batch_put(b[0], KL_CF_ROW, KL_S("x"), KL_S("1"));
@@ -340,7 +346,7 @@ static void test_a_failed_commit_of_two_batches_leaves_none(void **state) {
     expect(KL_CF_ROW, "y", NULL);
 }
 
-/* Enough to be written out to table files and compacted while it goes on. */
+/* Writes enough rows to trigger flushes and compactions during the test, and then reads them all back. */
 static void test_many_rows_survive_flushes(void **state) {
     enum { ROWS = 60000 };
     struct kl_batch *b = kl_batch_new(store);
@@ -382,19 +388,21 @@ static void test_many_rows_survive_flushes(void **state) {
         struct kl_store_stats stats;
         kl_store_stats(store, &stats);
         assert_true(stats.disk_bytes > ROWS * sizeof(value) / 2);
-        assert_true(stats.keys_estimate[KL_CF_ROW] > 0); /* how good the estimate is depends on what was written out */
+        /* the accuracy of the estimate depends on how much has been flushed */
+        assert_true(stats.keys_estimate[KL_CF_ROW] > 0);
         assert_true(stats.memtable_bytes < 40u << 20);
         reopen();
     }
 }
 
+/* Writer thread. Commits 200 keys with sync and reads each one back. Returns non-NULL if anything failed. */
 static void *synced_writer(void *arg) {
     struct kl_batch *b = kl_batch_new(store);
     intptr_t failed = 0;
     for (uint32_t i = 0; i < 200; i++) {
         char key[40];
         int n = snprintf(key, sizeof(key), "%d-%u", (int)(intptr_t)arg, i);
-        if (i % 2 == 1) { /* keys and ranges are in different lists of the memtable */
+        if (i % 2 == 1) { /* include range deletions, which the memtable stores separately from keys */
             kl_batch_del_range(b, KL_CF_ROW, KL_S("5"), i % 4 == 1 ? KL_S("6") : KL_S("7"));
         }
         kl_batch_put(b, KL_CF_ROW, kl_slice(key, (size_t)n), KL_S("x"));
@@ -408,6 +416,7 @@ static void *synced_writer(void *arg) {
     return (void *)failed;
 }
 
+/* Checks that no keys are lost when four threads commit concurrently. */
 static void test_commits_from_many_threads(void **state) {
     pthread_t threads[4];
     for (intptr_t i = 0; i < 4; i++) {
@@ -428,7 +437,8 @@ static void test_commits_from_many_threads(void **state) {
     kl_iter_free(it);
 }
 
-/* Where others wait, nobody passes over all that a large UPDATE has deleted. */
+/* Checks that an iterator fails with KL_E_COSTLY instead of skipping more than max_deleted deleted entries. The limit
+ * keeps latency-sensitive threads from scanning everything that a large UPDATE deleted. */
 static void test_iterator_that_passes_over_few(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     char key[16];
@@ -443,7 +453,8 @@ static void test_iterator_that_passes_over_few(void **state) {
     kl_batch_put(b, KL_CF_ROW, KL_S("c"), KL_S("new")); /* must not be returned in place of "b" */
     struct kl_iter_options options = {.cf = KL_CF_ROW};
     for (options.max_deleted = 0; options.max_deleted <= 1000; options.max_deleted += 200) {
-        bool finds = options.max_deleted == 0 || options.max_deleted >= 600; /* the old value counts, too */
+        /* each deleted key counts twice: its deletion marker and its old value */
+        bool finds = options.max_deleted == 0 || options.max_deleted >= 600;
         for (int over_batch = 0; over_batch < 2; over_batch++) {
             struct kl_err err;
             struct kl_iter *it = over_batch ? kl_batch_iter(b, &options) : kl_iter_new(store, &options);
@@ -461,7 +472,7 @@ static void test_limited_iterator_stops_reading_files(void **state) {
     assert_ok(kl_store_write_out(store, KL_CF_ROW, &err));
     struct kl_iter *limited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
     struct kl_iter *unlimited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
-    usleep(25000); /* past the deadline */
+    usleep(25000); /* wait until the limited iterator's deadline has passed */
     kl_iter_seek_first(limited);
     assert_false(kl_iter_valid(limited));
     assert_int_equal(kl_iter_end(limited, KL_OK, &err), KL_E_COSTLY);

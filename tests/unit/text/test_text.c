@@ -1,4 +1,5 @@
-/* Words, queries and ranks: what PostgreSQL says of the same, and what is decided here. */
+/* Tests word splitting, query parsing, matching, ranking and highlighting. Covers both compatibility with PostgreSQL
+ * and behavior that is specific to KalamDB. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -25,6 +26,8 @@ static int compare(const char *what, const char *got, const char *want) {
     return 1;
 }
 
+/* Parses the query and compares its printed form, or the error, with `want`. Also checks that the printed form parses
+ * back to the same query. Returns 1 on a mismatch, otherwise 0. */
 static int check_query(enum kl_text_syntax syntax, const char *lang, const char *text, const char *want) {
     struct kl_text_query *q = NULL, *again = NULL;
     struct kl_err err = {0};
@@ -54,7 +57,7 @@ static int check_vector(const char *lang, const char *text, const char *want) {
     return wrong;
 }
 
-/* Over the text, and over its vector. */
+/* Returns whether the text matches the query, and asserts that matching the text's vector gives the same result. */
 static bool matches(int lang, enum kl_text_syntax syntax, const char *query, const char *text) {
     struct kl_text_query *q;
     struct kl_buf vector = {0};
@@ -113,7 +116,7 @@ static bool searches(const char *query, const char *text) {
     return is;
 }
 
-/* Each letter that is typed keeps finding the word, whatever its stem is. */
+/* Checks that every prefix of a word finds the word, regardless of its stem, as search-as-you-type requires. */
 static void typing_along_always_finds(void **state) {
     static const char *const words[] = {"settings", "university", "organizations", "happiness", "theatre", "invoicing",
         "running", "hopping", "filing", "dying", "cafés", "Naïveté", "señoritas"};
@@ -121,7 +124,7 @@ static void typing_along_always_finds(void **state) {
         char text[64], query[64];
         snprintf(text, sizeof(text), "one %s more", words[i]);
         for (size_t n = 1; n <= strlen(words[i]); n++) {
-            if (((unsigned char)words[i][n] & 0xC0) != 0x80) { /* a whole letter */
+            if (((unsigned char)words[i][n] & 0xC0) != 0x80) { /* the prefix ends on a UTF-8 character boundary */
                 snprintf(query, sizeof(query), "%.*s*", (int)n, words[i]);
                 assert_int_equal(compare(query, searches(query, text) ? "yes" : "no", "yes"), 0);
             }
@@ -132,6 +135,7 @@ static void typing_along_always_finds(void **state) {
     assert_true(searches("the*", "a theatre"));
 }
 
+/* Checks that the search syntax ignores accents. */
 static void accents_do_not_matter(void **state) {
     static const char *const same[][2] = {{"cafe", "Café Central"}, {"café", "Cafe Central"}, {"resume", "a résumé"},
         {"résumé", "a résumé"}, {"resumes", "my RÉSUMÉS"}, {"caf*", "CAFÉ"}, {"café*", "cafe"}, {"strasse", "Straße"},
@@ -142,7 +146,7 @@ static void accents_do_not_matter(void **state) {
     }
     assert_false(searches("-cafe", "Café"));
     assert_true(matches(language("english"), KL_TEXT_QUESTION, "café", "a café"));
-    /* as in PostgreSQL */
+    /* Matching a vector with PostgreSQL's web search syntax distinguishes accents, as in PostgreSQL. */
     struct kl_text_query *q;
     struct kl_buf vector = {0};
     bool is;
@@ -221,7 +225,7 @@ static void highlights_show_the_best_passage(void **state) {
 
 static struct kl_buf texts[TEXTS];
 
-/* As an index would, out of the words of each text. */
+/* Simulates an index lookup: returns the IDs of the texts that contain the word, by scanning every text. */
 static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part part, struct kl_arena *arena,
     struct kl_text_set *ret, struct kl_err *err) {
     struct kl_buf list = {0};
@@ -252,7 +256,8 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
     return KL_OK;
 }
 
-/* No text that answers is missing, and where only words are asked for, no other is there. */
+/* Checks that the candidates include every matching text, and that they are exact for queries without phrases or
+ * negation. */
 static void candidates_are_enough(void **state) {
     static const char *const words[] = {"cat", "cats", "universities", "the", "invoice", "30", "organization", "rat"};
     static const char *const queries[] = {"cat", "cat rat", "cat or rat", "cat -rat", "\"cat rat\"", "organizatio*",
@@ -290,6 +295,7 @@ static void candidates_are_enough(void **state) {
     }
 }
 
+/* Checks the errors for too many words, deep nesting, an unknown language and an exhausted step budget. */
 static void limits_are_errors(void **state) {
     struct kl_text_query *q;
     struct kl_err err = {0};

@@ -1,4 +1,4 @@
-/* Leases of a consumer group against a model that keeps every message's state in a plain array. */
+/* Tests the leases of a consumer group against a model that stores the state of every message in an array. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -13,7 +13,7 @@
 #define CONSUMERS 5
 
 struct message {
-    bool acked, out; /* out: handed out since the last restart or seek */
+    bool acked, out; /* out: the message was delivered since the last restart or seek */
     int64_t due;
     uint64_t consumer;
     uint32_t deliveries;
@@ -29,6 +29,7 @@ static uint64_t model_floor(uint64_t from) {
     return from;
 }
 
+/* Leases messages for a random consumer, and checks their offsets and delivery counts against the model. */
 static void take(struct kl_progress *p, uint64_t floor) {
     struct kl_lease got[50];
     size_t max = 1 + seeded_below(50);
@@ -56,6 +57,8 @@ static void take(struct kl_progress *p, uint64_t floor) {
     assert_int_equal(n, want);
 }
 
+/* Acknowledges one random message, or all of a consumer's messages up to it, in both the implementation and the
+ * model. */
 static void acknowledge(struct kl_progress *p, uint64_t floor) {
     if (model_next == floor) {
         return;
@@ -107,7 +110,8 @@ static void renew(struct kl_progress *p, uint64_t floor) {
     }
 }
 
-/* Leases are forgotten, acknowledgements and deliveries in vain are not. */
+/* Simulates a restart by encoding and decoding the progress. Leases are lost, while acknowledgments and the counts of
+ * failed deliveries are preserved. */
 static void restart(struct kl_progress *p, uint64_t floor) {
     struct kl_buf record = {0};
     kl_progress_encode(p, &record);
@@ -125,6 +129,8 @@ static void restart(struct kl_progress *p, uint64_t floor) {
     model_next = last;
 }
 
+/* Runs random leases, acknowledgments, renewals and restarts, and compares the progress with the model after each
+ * step. */
 static void no_message_is_lost_or_held_twice(void **state) {
     (void)state;
     struct kl_progress p;
@@ -132,7 +138,7 @@ static void no_message_is_lost_or_held_twice(void **state) {
     uint64_t floor = 0;
     for (int step = 0; step < STEPS; step++) {
         end = KL_MIN(end + seeded_below(4), LOG_MAX);
-        now += (int64_t)seeded_below(seeded_below(100) == 0 ? 5000 : 20); /* now and then the machine stood still */
+        now += (int64_t)seeded_below(seeded_below(100) == 0 ? 5000 : 20); /* occasionally simulate a long pause */
         switch (seeded_below(8)) {
         case 0:
         case 1:
@@ -161,6 +167,7 @@ static void no_message_is_lost_or_held_twice(void **state) {
     kl_progress_deinit(&p);
 }
 
+/* Checks that truncated records are reported as corrupt, and that random bytes are decoded safely. */
 static void a_damaged_record_is_an_error(void **state) {
     (void)state;
     struct kl_progress p;
@@ -189,6 +196,7 @@ static void a_damaged_record_is_an_error(void **state) {
     kl_buf_deinit(&record);
 }
 
+/* Checks that a negatively acknowledged message is redelivered exactly when its delay ends. */
 static void a_consumer_looks_again_when_a_lease_ends(void **state) {
     (void)state;
     struct kl_progress p;
@@ -223,6 +231,8 @@ static void only_who_still_holds_a_message_can_untake_it(void **state) {
     kl_progress_deinit(&p);
 }
 
+/* Checks that consumers can still acknowledge or renew messages that were delivered before a restart, until another
+ * consumer leases them. */
 static void work_under_way_outlives_the_server(void **state) {
     (void)state;
     struct kl_progress p;
@@ -240,6 +250,8 @@ static void work_under_way_outlives_the_server(void **state) {
     kl_progress_deinit(&p);
 }
 
+/* Checks that a new failure reason replaces a message's previous one, and that the number of stored reasons is
+ * limited. */
 static void what_was_said_last_of_a_message_is_kept(void **state) {
     (void)state;
     enum { N = KL_PROGRESS_REASONS_MAX + 2 };
@@ -252,7 +264,8 @@ static void what_was_said_last_of_a_message_is_kept(void **state) {
     }
     kl_progress_blame(&p, 1, KL_S("second"));
     assert_string_equal(kl_progress_reason(&p, 1), "second");
-    assert_string_equal(kl_progress_reason(&p, N - 1), ""); /* one too many */
+    /* this reason exceeded KL_PROGRESS_REASONS_MAX and was dropped */
+    assert_string_equal(kl_progress_reason(&p, N - 1), "");
     kl_progress_deinit(&p);
 }
 

@@ -1,5 +1,5 @@
-/* A topic from a table's rows to its consumers, over a real store: what is chosen, in which order, what a restart and a
- * dropped table leave. */
+/* Tests topics from table changes to consumers, on a real store: which rows become messages, their order, and what
+ * survives a restart, a failed commit or a dropped table. */
 #include "../catalog/helper.h"
 #include "topic/internal.h"
 
@@ -111,7 +111,7 @@ static void write_row(
     kl_buf_deinit(&before);
 }
 
-/* What a consumer gets, as "partition:offset:deliveries op user key payload" lines. */
+/* The messages that the consumer received, one per line, as "partition:offset:deliveries op user key payload". */
 static struct kl_buf seen;
 static enum kl_rc see(void *ctx, const struct kl_message *m, struct kl_err *err) {
     (void)ctx;
@@ -149,6 +149,8 @@ static void acknowledge(const char *topic, const char *group, uint64_t consumer,
     kl_topic_unref(t);
 }
 
+/* Checks the messages for INSERT, UPDATE and DELETE with each payload format, and that a source filter excludes
+ * rows. */
 static void a_row_becomes_a_message(void **state) {
     (void)state;
     uint32_t id;
@@ -175,6 +177,8 @@ static void a_row_becomes_a_message(void **state) {
     assert_int_equal(c.next_offset, 3);
 }
 
+/* Checks that a transaction's publisher shares the compiled source filter, and can still use it after the writer has
+ * released it. */
 static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **state) {
     (void)state;
     uint32_t id;
@@ -209,6 +213,8 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
     kl_table_unref(t);
 }
 
+/* Checks that only unacknowledged messages are redelivered after a restart, and that consumer groups are
+ * independent. */
 static void what_is_acknowledged_does_not_come_again(void **state) {
     (void)state;
     uint32_t id;
@@ -224,16 +230,18 @@ static void what_is_acknowledged_does_not_come_again(void **state) {
     assert_string_equal(seen.data, "0:0:1 insert ann 0 {\"id\":\"0\"}\n0:1:1 insert ann 1 {\"id\":\"1\"}\n");
     consume_as("events", "g", 2, 1);
     assert_string_equal(seen.data, "0:2:1 insert ann 2 {\"id\":\"2\"}\n");
-    acknowledge("events", "g", 1, 100); /* its own two, not what the other one holds */
+    /* acknowledges only the two messages of consumer 1, not the one that consumer 2 holds */
+    acknowledge("events", "g", 1, 100);
     restart();
     consume_as("events", "g", 3, 10);
     assert_string_equal(seen.data, "0:2:1 insert ann 2 {\"id\":\"2\"}\n0:3:1 insert ann 3 {\"id\":\"3\"}\n"
                                    "0:4:1 insert ann 4 {\"id\":\"4\"}\n");
-    consume_as("events", "other", 3, 1); /* each group gets everything */
+    consume_as("events", "other", 3, 1); /* every group receives all messages */
     assert_string_equal(seen.data, "0:0:1 insert ann 0 {\"id\":\"0\"}\n");
     kl_table_unref(t);
 }
 
+/* Checks that messages can be decoded with their original column names after the table is altered and dropped. */
 static void messages_outlive_their_table(void **state) {
     (void)state;
     uint32_t id;
@@ -257,6 +265,7 @@ static void messages_outlive_their_table(void **state) {
     assert_non_null(strstr(seen.data, "\"text\":\"new\""));
 }
 
+/* Checks that all messages of one user go to the same partition and are delivered in order. */
 static void one_users_messages_stay_in_order(void **state) {
     (void)state;
     uint32_t id;
@@ -290,6 +299,7 @@ static void one_users_messages_stay_in_order(void **state) {
     assert_true(__builtin_popcount((unsigned)used) > 3);
 }
 
+/* Checks that failed commits and rolled-back statements do not use up offsets. */
 static void a_failed_commit_leaves_no_gap(void **state) {
     (void)state;
     make_ns("app");
@@ -311,6 +321,7 @@ static void a_failed_commit_leaves_no_gap(void **state) {
     kl_topic_unref(t);
 }
 
+/* Checks that messages remain decodable if the first commit that would have stored their table's schema failed. */
 static void a_failed_commit_takes_no_schema_along(void **state) {
     (void)state;
     uint32_t id;
@@ -333,6 +344,7 @@ static void a_failed_commit_takes_no_schema_along(void **state) {
     assert_non_null(strstr(seen.data, "\"body\":\"kept\""));
 }
 
+/* Checks that an exclusive acknowledgment can be claimed only once, and that a rollback releases the claim. */
 static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     (void)state;
     make_ns("app");
@@ -347,7 +359,7 @@ static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     assert_int_equal(kl_topic_claim(topics, &op, &world.err), KL_E_EXEC);
     op.claimed = true;
     OK(kl_publisher_add(publisher, &op, &world.err));
-    kl_publisher_cut(publisher, 0); /* its statement was rolled back */
+    kl_publisher_cut(publisher, 0); /* simulates a rollback of the statement */
     OK(kl_topic_claim(topics, &op, &world.err));
     OK(kl_publisher_add(publisher, &op, &world.err));
     commit_changes(NULL, 0);
@@ -355,7 +367,8 @@ static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     kl_topic_unref(t);
 }
 
-/* A commit that fails makes all groups of its topics forget who holds what. */
+/* Checks that a pending acknowledgment survives another publisher's failed commit, even though that failure discards
+ * the leases of all groups of the topic. */
 static void another_commit_that_fails_takes_no_acknowledgement_along(void **state) {
     (void)state;
     make_ns("app");
@@ -419,6 +432,7 @@ static struct kl_slice message_key(const struct kl_topic *t, uint64_t offset, st
     return kl_buf_view(out);
 }
 
+/* Checks that several acknowledgments for one group and partition in the same commit write a single record. */
 static void acknowledgements_of_a_commit_write_one_record(void **state) {
     (void)state;
     make_ns("app");
@@ -445,7 +459,8 @@ static void acknowledgements_of_a_commit_write_one_record(void **state) {
     assert_string_equal(seen.data, "0:3:1 publish   1\n");
 }
 
-/* The second partition's group cannot be read, when messages of the first are leased already. */
+/* Checks that a consume request releases the messages that it leased from the first partition if the group's record for
+ * the second partition is corrupt. */
 static void who_gets_an_error_holds_nothing(void **state) {
     (void)state;
     make_ns("app");
@@ -464,7 +479,7 @@ static void who_gets_an_error_holds_nothing(void **state) {
     kl_batch_clear(world.batch);
     struct kl_consume c = {.topic = t,
         .group = KL_S("g"),
-        .consumer = 2, /* begins with partition 0 */
+        .consumer = 2, /* this consumer ID reads partition 0 first */
         .partition = -1,
         .start = KL_START_EARLIEST,
         .limit = 10};
@@ -486,6 +501,7 @@ static void count_groups(void *ctx, const struct kl_topic_group *g) {
     ++*(int *)ctx;
 }
 
+/* Checks that corrupt messages do not prevent listing groups, reading statistics or searching by time. */
 static void a_damaged_message_hides_no_group(void **state) {
     (void)state;
     make_ns("app");
@@ -513,11 +529,12 @@ static void a_damaged_message_hides_no_group(void **state) {
     OK(kl_topic_size(topics, t, 0, &found, &world.err));
     OK(kl_topic_last_ms(topics, t, 0, &ms, &world.err));
     OK(kl_topic_offset_at(topics, t, 0, INT64_MAX, &found, &world.err));
-    assert_int_equal(found, 0); /* nothing goes that may be wanted */
+    assert_int_equal(found, 0); /* a corrupt message counts as a match, so that no needed message is skipped */
     kl_buf_deinit(&key);
     kl_topic_unref(t);
 }
 
+/* Checks that groups that exist only on disk count toward the limit on consumer groups. */
 static void groups_of_before_the_restart_count(void **state) {
     (void)state;
     make_ns("app");
@@ -545,6 +562,7 @@ static void groups_of_before_the_restart_count(void **state) {
     kl_topic_unref(t);
 }
 
+/* Checks that a search by time succeeds while the oldest messages are being removed. */
 static void a_time_is_found_while_messages_are_removed(void **state) {
     (void)state;
     make_ns("app");
@@ -565,6 +583,7 @@ static void a_time_is_found_while_messages_are_removed(void **state) {
     kl_topic_unref(t);
 }
 
+/* Checks retention by size, and that offsets survive a restart after all messages are trimmed. */
 static void retention_removes_what_is_old_or_too_much(void **state) {
     (void)state;
     make_ns("app");
@@ -618,16 +637,17 @@ static void look(const char *topic, int partition, enum kl_topic_start start, si
     kl_topic_unref(t);
 }
 
-/* Keys choose the partition: `a` is in 1, `d` in 0, wherever it runs. */
+/* Checks that reading without a group merges the partitions by time. The key determines the partition on every
+ * platform: "a" maps to 1 and "d" to 0. */
 static void who_looks_sees_all_partitions_in_the_order_of_time(void **state) {
     (void)state;
     make_ns("app");
     make_topic("events", 2);
     for (int i = 0; i < 3; i++) {
         publish("events", "a", "x");
-        usleep(2000); /* the next one has a later time */
+        usleep(2000); /* gives the next message a later timestamp */
         publish("events", "d", "y");
-        usleep(2000); /* as before */
+        usleep(2000); /* gives the next message a later timestamp */
     }
     struct kl_topic *t = get_topic("events");
     struct kl_topic_position at[2];
@@ -648,6 +668,8 @@ static void count_wake(struct kl_topic_waiter *w) {
     woken++;
 }
 
+/* Checks that a commit wakes only the waiters for its partition or for any partition, and that dropping the topic wakes
+ * the rest. */
 static void a_commit_wakes_who_waits_for_its_partition(void **state) {
     (void)state;
     make_ns("app");
@@ -672,6 +694,7 @@ static void a_commit_wakes_who_waits_for_its_partition(void **state) {
     OK(kl_topics_sweep(topics, world.catalog, kl_clock_wall_ms(), &world.err));
 }
 
+/* Checks that erasing a user removes that user's messages and preserves the offsets of the others. */
 static void an_erased_user_leaves_no_message(void **state) {
     (void)state;
     uint32_t id;
@@ -689,6 +712,8 @@ static void an_erased_user_leaves_no_message(void **state) {
     assert_null(strstr(seen.data, "ann"));
 }
 
+/* Checks the errors for invalid partition counts and numbers, duplicate topics, and oversized or unknown group
+ * names. */
 static void bad_input_is_an_error(void **state) {
     (void)state;
     uint32_t id;

@@ -1,5 +1,5 @@
-/* Conversions: the whole matrix under both rules, rounding, limits, what clients send, common
- * types. */
+/* Tests type conversions: every pair of types as an assignment and as an explicit cast, rounding, range limits, the
+ * formats that clients send, and common type resolution. */
 #include "support.h"
 #include <math.h>
 
@@ -41,6 +41,7 @@ static void fails(struct kl_val v, struct kl_type to, const char *message) {
     fails_how(v, to, KL_CAST_EXPLICIT, message);
 }
 
+/* Checks rounding and range errors in casts to integer types, and which of them must be explicit. */
 static void test_to_integers(void **state) {
     casts(kl_val_i64(32767), KL_TYPE(SMALLINT), "32767");
     fails(kl_val_i64(32768), KL_TYPE(SMALLINT), "smallint out of range");
@@ -68,6 +69,7 @@ static void test_to_integers(void **state) {
     fails_how(kl_val_int(KL_T_TIMESTAMP, 1), KL_TYPE(BIGINT), KL_CAST_EXPLICIT, "cannot cast type timestamp to bigint");
 }
 
+/* Checks precision, rounding and range errors in casts to FLOAT, DOUBLE and DECIMAL. */
 static void test_to_floats_and_decimals(void **state) {
     casts(kl_val_i64(INT64_C(9007199254740993)), KL_TYPE(DOUBLE), "9.007199254740992e+15");
     casts(kl_val_i64(16777217), KL_TYPE(FLOAT), "1.6777216e+07");
@@ -97,6 +99,7 @@ static void test_to_floats_and_decimals(void **state) {
     casts_how(parse(KL_TYPE(JSON), " 1.5 "), KL_TYPE(DOUBLE), KL_CAST_EXPLICIT, "1.5");
 }
 
+/* Checks casts to TEXT, JSON and FILE. */
 static void test_to_text_and_json(void **state) {
     casts(kl_val_i64(-5), KL_TYPE(TEXT), "-5");
     casts(kl_val_bool(true), KL_TYPE(TEXT), "true");
@@ -134,6 +137,7 @@ static void test_booleans(void **state) {
     fails_how(kl_val_double(1), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "cannot cast type double to boolean");
 }
 
+/* Checks casts among the date and time types, and from integers and strings to them. */
 static void test_temporals(void **state) {
     struct kl_val ts = parse(KL_TYPE(TIMESTAMP), "1969-12-31 23:59:59.5"), date = parse(KL_TYPE(DATE), "2026-02-03");
     casts(ts, KL_TYPE(DATE), "1969-12-31");
@@ -146,7 +150,7 @@ static void test_temporals(void **state) {
     casts(parse(KL_TYPE(TIME), "10:00"), KL_TYPE(INTERVAL), "10:00:00");
     casts(parse(KL_TYPE(INTERVAL), "-1 hours"), KL_TYPE(TIME), "23:00:00");
     casts(parse(KL_TYPE(INTERVAL), "49 hours"), KL_TYPE(TIME), "01:00:00");
-    /* what results show comes back as it was */
+    /* The integers that results use for temporal values convert back to the same values. */
     casts(kl_val_i64(INT64_C(1760000000000000)), KL_TYPE(TIMESTAMP), "2025-10-09 08:53:20");
     casts(kl_val_i64(INT64_C(1760000000000000)), KL_TYPE(DATETIME), "2025-10-09 08:53:20+00");
     casts(kl_val_i64(20000), KL_TYPE(DATE), "2024-10-04");
@@ -161,10 +165,11 @@ static void test_temporals(void **state) {
     casts_how(kl_val_text(KL_S("1 day")), KL_TYPE(INTERVAL), KL_CAST_EXPLICIT, "1 day");
 }
 
+/* Checks casts to UUID, BYTES and EMBEDDING, including the JSON forms of byte arrays. */
 static void test_blocks(void **state) {
     casts(kl_val_text(KL_S("3f0c1e9a0b1c4d2e8f30112233445566")), KL_TYPE(UUID), "3f0c1e9a-0b1c-4d2e-8f30-112233445566");
     casts(unknown("\\xDEAD"), KL_TYPE(BYTES), "\\xdead");
-    casts(unknown("[1]"), KL_TYPE(BYTES), "\\x5b315d"); /* a quoted literal is its bytes */
+    casts(unknown("[1]"), KL_TYPE(BYTES), "\\x5b315d"); /* an untyped literal is taken as raw bytes, not as JSON */
     static const char *const arrays[] = {
         "[222,173]", " [ 222 , 173 ] ", "{\"0\":222,\"1\":173}", "{\"type\":\"Buffer\",\"data\":[222,173]}"};
     for (size_t i = 0; i < KL_LEN(arrays); i++) {
@@ -204,8 +209,8 @@ static struct kl_val sample(uint8_t id) {
     return kl_val_null(0);
 }
 
-/* Every pair: NULL becomes a NULL of the target; what ASSIGN takes EXPLICIT takes alike; a failure
- * says why. */
+/* Checks for every pair of types that NULL becomes a NULL of the target type, that an explicit cast agrees with any
+ * successful assignment, and that every failure has a message. */
 static void test_matrix(void **state) {
     for (size_t a = 0; a < KL_LEN(all_ids); a++) {
         for (size_t b = 0; b < KL_LEN(all_ids); b++) {
@@ -232,7 +237,7 @@ static void test_matrix(void **state) {
     assert_int_equal(kl_val_cast(&v, KL_TYPE(NULL), KL_CAST_EXPLICIT, &arena, &out, NULL), KL_E_TYPE);
 }
 
-/* There and back: exact wherever the target holds the value. */
+/* Checks that casting a BIGINT to another type and back is lossless if that type can represent the value. */
 static void test_round_trips(void **state) {
     for (int i = 0; i < 50000; i++) {
         struct kl_val v = kl_val_i64((int64_t)rnd() >> below(64)), there, back;
@@ -265,6 +270,7 @@ static void never_meets(struct kl_type a, struct kl_type b) {
     assert_false(kl_type_common(b, a, &t));
 }
 
+/* Checks the common type of pairs of types, in both orders. */
 static void test_common(void **state) {
     for (size_t i = 0; i < KL_LEN(all_ids); i++) {
         struct kl_type t = {.id = all_ids[i]};

@@ -1,5 +1,5 @@
-/* Decimals against models: long division by hand for text, __int128 arithmetic for rescaling, long
- * double for double. */
+/* Tests decimals: parsing and printing, rescaling against __int128 arithmetic, and conversion to double against long
+ * double arithmetic. */
 #include "support.h"
 #include <math.h>
 
@@ -33,6 +33,7 @@ static void parses(const char *text, const char *want, int scale, int precision)
     assert_int_equal(p, precision);
 }
 
+/* Checks the value, scale and precision of parsed decimals, and the errors for invalid or oversized input. */
 static void test_parse(void **state) {
     parses("0", "0", 0, 1);
     parses("-0.00", "0.00", 2, 2);
@@ -46,7 +47,7 @@ static void test_parse(void **state) {
     parses("0e99999999999", "0", 0, 1);
     parses("99999999999999999999999999999999999999", "99999999999999999999999999999999999999", 0, 38);
     parses("-0.00000000000000000000000000000000000001", "-0.00000000000000000000000000000000000001", 38, 38);
-    /* more digits than fit behind the point: rounded once */
+    /* Excess fractional digits are rounded in a single step. */
     parses("1.00000000000000000000000000000000000005", "1.0000000000000000000000000000000000001", 37, 38);
     parses("9.99999999999999999999999999999999999999", "10.000000000000000000000000000000000000", 36, 38);
     parses("0.000000000000000000000000000000000000001", "0.00000000000000000000000000000000000000", 38, 38);
@@ -95,7 +96,7 @@ static void test_text_round_trip(void **state) {
     }
 }
 
-/* Half away from zero, the long way: whole and rest. */
+/* Returns v / 10^by, rounded half away from zero, computed from the quotient and remainder. */
 static __int128 model_down(__int128 v, int by) {
     __int128 p = pow10i(by), whole = v / p, rest = v % p;
     __int128 twice = rest < 0 ? -rest : rest;
@@ -105,6 +106,7 @@ static __int128 model_down(__int128 v, int by) {
     return whole;
 }
 
+/* Checks rounding and overflow when the scale changes, for boundary values and against the model. */
 static void test_rescale(void **state) {
     __int128 r;
     assert_int_equal(kl_dec_rescale(25, 1, 0, &r), KL_OK);
@@ -118,7 +120,7 @@ static void test_rescale(void **state) {
     assert_int_equal(kl_dec_rescale(pow10i(37), 0, 1, &r), KL_E_TYPE);
     assert_int_equal(kl_dec_rescale(1, 0, 38, &r), KL_E_TYPE);
     assert_int_equal(kl_dec_rescale(0, 0, 38, &r), KL_OK);
-    /* no bit pattern may do harm */
+    /* Even the smallest __int128, which is not a valid decimal, must be handled safely. */
     __int128 least = (__int128)((unsigned __int128)1 << 127);
     assert_int_equal(kl_dec_rescale(least, 0, 0, &r), KL_E_TYPE);
     assert_int_equal(kl_dec_rescale(least, 38, 0, &r), KL_OK);
@@ -140,6 +142,7 @@ static void test_rescale(void **state) {
     }
 }
 
+/* Checks that conversion to double is accurate to one unit in the last place. */
 static void test_to_double(void **state) {
     assert_true(kl_dec_to_double(1, 1) == 0.1);
     assert_true(kl_dec_to_double(-123456, 3) == -123.456);

@@ -1,4 +1,5 @@
-/* Distances beside the same sums of doubles, for every length around what an instruction takes, aligned or not. */
+/* Compares vector distances with a scalar computation in double precision, for aligned and unaligned vectors of every
+ * length from 1 to 200, which covers the SIMD block boundaries. */
 #include "types/types.h"
 
 #include <math.h>
@@ -8,6 +9,7 @@
 
 #include <cmocka.h>
 
+/* Returns the expected distance between `a` and `b`, computed in double precision. */
 static double wanted(enum kl_metric m, const float *a, const float *b, size_t n) {
     double ab = 0, aa = 0, bb = 0, dd = 0;
     for (size_t i = 0; i < n; i++) {
@@ -19,6 +21,7 @@ static double wanted(enum kl_metric m, const float *a, const float *b, size_t n)
     return m == KL_METRIC_L2 ? sqrt(dd) : m == KL_METRIC_DOT ? -ab : aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
 }
 
+/* Checks each metric on random vectors with varying lengths and byte offsets. */
 static void every_length_and_place(void **state) {
     static char room[2][4096];
     (void)state;

@@ -1,9 +1,10 @@
-/* INET: text both ways, order, and bytes that no value has. tests/it/postgres_casts.test.ts asks PostgreSQL. */
+/* Tests the INET type: parsing, printing, ordering and invalid stored bytes. tests/it/postgres_casts.test.ts compares
+ * the type with a real PostgreSQL server. */
 #include "support.h"
 
 static const struct kl_type inet = KL_TYPE(INET);
 
-/* wants: NULL for the same text. */
+/* Asserts that `text` parses and then prints as `wants`, or as `text` itself if `wants` is NULL. */
 static void shows(const char *text, const char *wants) {
     struct kl_val v = parse(inet, text);
     struct kl_buf out = {0};
@@ -36,7 +37,8 @@ static void test_refusals(void **state) {
     }
 }
 
-/* IPv4 first, then by network, mask, address; equal bytes only for equal values. */
+/* Checks that IPv4 sorts before IPv6, then by network, mask length and address, and that only equal values have equal
+ * hashes. */
 static void test_order(void **state) {
     static const char *const rising[] = {"0.0.0.0/0", "0.0.0.1/0", "10.0.0.0/8", "10.0.0.1/8", "10.255.0.0/8",
         "10.0.0.0/9", "10.0.0.0", "10.0.0.1", "10.1.0.0/16", "10.1.0.7/16", "10.1.0.7", "192.168.1.5/24", "255.0.0.0",
@@ -62,7 +64,7 @@ static void test_casts(void **state) {
     assert_int_equal(kl_val_cast(&v, KL_TYPE(BIGINT), KL_CAST_EXPLICIT, &arena, &back, &last_err), KL_E_TYPE);
 }
 
-/* Damaged rows have any bytes. */
+/* Checks that printing is safe for arbitrary bytes, which a corrupt row may contain. */
 static void test_wild_bytes(void **state) {
     seed_init();
     for (int i = 0; i < 20000; i++) {
@@ -74,7 +76,7 @@ static void test_wild_bytes(void **state) {
         if (len > 0 && below(2)) {
             bytes[0] = below(2) ? 4 : 6;
         }
-        char *exact = malloc(len + 1); /* a sanitizer sees a read behind it */
+        char *exact = malloc(len + 1); /* a tightly sized copy lets the sanitizer detect reads past the end */
         memcpy(exact, bytes, len);
         struct kl_val v = kl_val_str(KL_T_INET, kl_slice(exact, len));
         struct kl_buf out = {0};

@@ -1,6 +1,8 @@
-/* Intervals: both notations, fractions, signs, limits, round trips of the printed form. */
+/* Tests intervals: PostgreSQL and ISO 8601 notation, fractions, signs, limits, and round trips through the printed
+ * form. */
 #include "support.h"
 
+/* Checks that each accepted notation prints in PostgreSQL's canonical form. */
 static void test_notations(void **state) {
     static const char *const cases[][2] = {
         {"5 minutes", "00:05:00"},
@@ -44,6 +46,7 @@ static void test_notations(void **state) {
     }
 }
 
+/* Checks the errors for invalid syntax and for fields that are out of range. */
 static void test_refusals(void **state) {
     static const char *const syntax[] = {"", "  ", "day", "5 parsecs", "1 day ago 2", "1:", "ago", "P", "PT", "P1",
         "P1H", "PT1Y", "1 2 days", "--1 day", "1..5 days", "1 day,", "@", "5 5", "1 hour 2 hours", "1 day 2 days",
@@ -75,6 +78,7 @@ static void same_interval(const struct kl_val *v, struct kl_val again, const cha
     }
 }
 
+/* Checks that random and extreme intervals parse back from both their text form and their SQL literal. */
 static void test_round_trips(void **state) {
     static const struct kl_interval edges[] = {{INT32_MIN, INT32_MIN, INT64_MIN}, {INT32_MAX, INT32_MAX, INT64_MAX},
         {INT32_MIN, INT32_MAX, -1}, {-1, 1, -1}, {-1, 0, 1}, {0, -1, 1}};

@@ -1,5 +1,5 @@
-/* Order and equality: laws over random mixes of numbers, exact cases that double would get wrong,
- * the other types. */
+/* Tests the ordering and equality of values: ordering laws on random numbers of mixed types, cases that a conversion to
+ * double would get wrong, and non-numeric types. */
 #include "support.h"
 #include <float.h>
 #include <math.h>
@@ -29,7 +29,8 @@ static struct kl_val d(double v) { return kl_val_double(v); }
 
 static struct kl_val n(const char *text) { return parse(KL_TYPE(DECIMAL), text); }
 
-/* Equal, and an update from one to the other is none that changes nothing. */
+/* Checks that 0.0 and -0.0 compare and hash as equal but are not identical, so that updating one to the other counts as
+ * a change. */
 static void test_zeros(void **state) {
     const struct kl_val zero = d(0.0), minus = d(-0.0);
     assert_int_equal(kl_val_cmp(&zero, &minus), 0);
@@ -38,6 +39,7 @@ static void test_zeros(void **state) {
     assert_true(kl_val_same(&minus, &minus));
 }
 
+/* Checks that comparisons among integers, doubles and decimals are exact, including infinities and NaN. */
 static void test_exact(void **state) {
     less(d(9007199254740992.0), kl_val_i64(INT64_C(9007199254740993)));
     less(kl_val_i64(INT64_C(9007199254740991)), d(9007199254740992.0));
@@ -47,8 +49,8 @@ static void test_exact(void **state) {
     less(d(-0x1.0000000000001p63), kl_val_i64(INT64_MIN));
     less(kl_val_i64(INT64_MAX), d(INFINITY));
     less(d(-INFINITY), n("-99999999999999999999999999999999999999"));
-    less(n("0.1"), d(0.1)); /* the double is above a tenth */
-    less(d(0.3), n("0.3")); /* and this one below */
+    less(n("0.1"), d(0.1)); /* the double nearest to 0.1 is slightly larger */
+    less(d(0.3), n("0.3")); /* the double nearest to 0.3 is slightly smaller */
     equal(n("0.5"), d(0.5));
     equal(n("-0.125"), d(-0.125));
     less(n("-0.1250001"), d(-0.125));
@@ -56,8 +58,8 @@ static void test_exact(void **state) {
     less(d(-5e-324), n("0"));
     less(n("0"), d(5e-324));
     less(n("-0.00000000000000000000000000000000000001"), d(-5e-324));
-    less(d(1e38), n("99999999999999999999999999999999999999.0")); /* 1e38 is
-                                                                     99999999999999997748809823456034029568 */
+    /* as a double, 1e38 is 99999999999999997748809823456034029568 */
+    less(d(1e38), n("99999999999999999999999999999999999999.0"));
     less(n("99999999999999999999999999999999999999"), d(1e39));
     less(n("1"), d(1e300));
     less(d(-1e300), n("1"));
@@ -76,6 +78,7 @@ static void test_exact(void **state) {
         (struct kl_val){.type = KL_T_DOUBLE, .d = (double)0.1f});
 }
 
+/* Checks the ordering of booleans, strings, bytes, UUIDs, temporal values and embeddings. */
 static void test_others(void **state) {
     less(kl_val_bool(false), kl_val_bool(true));
     less(kl_val_text(KL_S("Z")), kl_val_text(KL_S("a")));
@@ -108,7 +111,8 @@ static void test_same(void **state) {
     assert_false(kl_val_same(&one, &big));
 }
 
-/* Few distinct magnitudes, so that ties and near ties between types are common. */
+/* Returns a number of a random numeric type. Values cluster around a few magnitudes, so that ties and near ties between
+ * types are common. */
 static struct kl_val random_number(void) {
     static const double marks[] = {0, 0.1, 0.3, 0.5, 1, 2.5, 0x1p53, 0x1p62, 0x1p63, 1e18, 1e19, 1e37, 1e38, 1e39,
         1e-30, 5e-324, DBL_MAX, INFINITY, NAN};
@@ -156,7 +160,7 @@ static void test_laws(void **state) {
     }
 }
 
-/* Against long double where that is exact: 64 bits hold any int64 and any double. */
+/* Checks comparisons of BIGINT with DOUBLE against long double, whose 64-bit significand represents both exactly. */
 static void test_model(void **state) {
     for (int i = 0; i < 200000; i++) {
         struct kl_val a = kl_val_i64((int64_t)rnd() >> below(64)), b;

@@ -1,9 +1,10 @@
-/* Dates, times and timestamps: the calendar against counting day by day, texts, limits, random
- * round trips. */
+/* Tests dates, times and timestamps: calendar conversion, parsing and printing, limits, arithmetic and random round
+ * trips. */
 #include "support.h"
 
 #define DAY INT64_C(86400000000)
 
+/* Checks the conversion between day numbers and dates for every day of the years 1 to 9999. */
 static void test_calendar(void **state) {
     static const int lengths[] = {31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
     int32_t days = kl_date_from_ymd(1, 1, 1);
@@ -26,6 +27,7 @@ static void test_calendar(void **state) {
     assert_int_equal(days, 2932897);
 }
 
+/* Checks the accepted input formats of TIMESTAMP and DATETIME, including time zones and rounding to microseconds. */
 static void test_timestamp_text(void **state) {
     static const char *const same[][2] = {
         {"2026-01-01 10:00:00", "2026-01-01 10:00:00"},
@@ -75,6 +77,7 @@ static void test_date_and_time_text(void **state) {
     reads(KL_TYPE(TIME), "allballs", "00:00:00");
 }
 
+/* Checks the errors for invalid syntax, out-of-range fields and infinity. */
 static void test_refusals(void **state) {
     static const char *const syntax[] = {"", " ", "foo", "2026", "2026-01", "2026-01-01T", "2026-01-01 10",
         "01/02/2026", "2026-01-01 10:", "2026-01-01 10:00:", "2026-01-01 10:00:00.", "2026-01-01 10:00:00 CEST",
@@ -121,6 +124,7 @@ static void test_words(void **state) {
     kl_clock_set_ops(NULL);
 }
 
+/* Checks that random values of each temporal type parse back from their text form. */
 static void test_round_trips(void **state) {
     int64_t least = -719162 * DAY, span = (INT64_C(2932896) + 719163) * DAY;
     for (int i = 0; i < 20000; i++) {
@@ -147,6 +151,7 @@ static void adds(const char *from, const char *interval, const char *want) {
     assert_string_equal(TEXT_OF(&v), want);
 }
 
+/* Checks adding intervals to timestamps, including clamping to the end of a month and overflow. */
 static void test_add(void **state) {
     adds("2026-01-31 10:00:00", "1 month", "2026-02-28 10:00:00");
     adds("2024-01-31 10:00:00", "1 month", "2024-02-29 10:00:00");
@@ -171,7 +176,8 @@ static void test_add(void **state) {
     assert_int_equal(kl_timestamp_add(INT64_MIN, (struct kl_interval){0}, &us), KL_E_TYPE);
 }
 
-/* Text from disk bytes that no writer makes must stay inside its buffer. */
+/* Checks that printing does not overflow its buffer for out-of-range values, which corrupt data on disk could
+ * contain. */
 static void test_wild_values(void **state) {
     static const uint8_t ids[] = {KL_T_TIMESTAMP, KL_T_DATETIME, KL_T_DATE, KL_T_TIME};
     static const int64_t wild[] = {INT64_MIN, INT64_MAX, INT32_MIN, INT32_MAX, -1, DAY * 5};

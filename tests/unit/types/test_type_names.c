@@ -1,4 +1,5 @@
-/* Type names: every spelling, modifiers, refusals, and the two shown forms back and forth. */
+/* Tests type names: every accepted spelling, type modifiers, invalid names, and round trips through the SQL and JSON
+ * forms. */
 #include "support.h"
 
 static struct kl_type named(const char *name) {
@@ -18,6 +19,7 @@ static void no_type(const char *name, const char *message) {
     assert_string_equal(last_err.msg, message);
 }
 
+/* Checks that each alias parses to the expected type. */
 static void test_spellings(void **state) {
     static const struct {
         uint8_t id;
@@ -71,6 +73,7 @@ static void test_modifiers(void **state) {
     assert_int_equal(named("EMBEDDING(1)").dim, 1);
 }
 
+/* Checks the errors for unknown types and invalid modifiers. */
 static void test_refusals(void **state) {
     static const char *const unknown[] = {"TINYINT", "INT UNSIGNED", "UNSIGNED INT", "money", "VARCHAR(20", "int[]",
         "point", "blob2", "hyper text", "a.b", "int)", "int(1)(2)"};
@@ -99,6 +102,8 @@ static void test_refusals(void **state) {
     assert_int_equal(kl_type_parse(kl_slice(name, sizeof(name)), &t, NULL), KL_E_INVALID_SQL);
 }
 
+/* Asserts the SQL and JSON names of `t`, and that each name parses back to `t` unless it is only a substitute
+ * (TEXT). */
 static void shown(struct kl_type t, const char *sql, const char *json) {
     struct kl_buf b;
     kl_buf_init(&b, 0);
@@ -119,6 +124,7 @@ static void shown(struct kl_type t, const char *sql, const char *json) {
     kl_buf_deinit(&b);
 }
 
+/* Checks the SQL and JSON names of each type. */
 static void test_shown(void **state) {
     shown(KL_TYPE(BOOLEAN), "BOOLEAN", "\"Boolean\"");
     shown(KL_TYPE(SMALLINT), "SMALLINT", "\"SmallInt\"");
@@ -141,6 +147,7 @@ static void test_shown(void **state) {
     shown(emb(384), "EMBEDDING(384)", "{\"Embedding\":384}");
 }
 
+/* Checks that JSON type names allow whitespace and any key order, and that malformed ones are rejected. */
 static void test_json_names(void **state) {
     struct kl_type t;
     assert_int_equal(

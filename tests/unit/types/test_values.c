@@ -1,9 +1,10 @@
-/* Values as text, JSON cells and SQL literals; numbers at their limits; random round trips of every
- * type. */
+/* Tests parsing values and printing them as text, JSON cells and SQL literals, including numeric limits and random
+ * round trips. */
 #include "support.h"
 #include <float.h>
 #include <math.h>
 
+/* Checks integer parsing at the limits of each type, and invalid syntax. */
 static void test_integers(void **state) {
     reads(KL_TYPE(SMALLINT), "-32768", "-32768");
     reads(KL_TYPE(SMALLINT), " +32767 ", "32767");
@@ -25,6 +26,7 @@ static void test_integers(void **state) {
     }
 }
 
+/* Checks parsing and printing of FLOAT and DOUBLE, including special values, range errors and very long input. */
 static void test_floats(void **state) {
     static const char *const doubles[][2] = {{"0", "0"}, {"-0", "-0"}, {"1.5", "1.5"}, {".5", "0.5"}, {"5.", "5"},
         {"0.1", "0.1"}, {"1e15", "1e+15"}, {"123456789012345", "123456789012345"}, {"1e14", "100000000000000"},
@@ -43,7 +45,7 @@ static void test_floats(void **state) {
     for (size_t i = 0; i < KL_LEN(floats); i++) {
         reads(KL_TYPE(FLOAT), floats[i][0], floats[i][1]);
     }
-    /* once to float, not by way of double: just above the middle of 1 and the next float */
+    /* This value is just above the midpoint of 1 and the next float. Rounding it to double first would produce 1. */
     assert_true(parse(KL_TYPE(FLOAT), "1.00000005960464477540").d == (double)nextafterf(1, 2));
     refused(KL_TYPE(DOUBLE), "1e309", KL_E_TYPE, "value \"1e309\" is out of range for type double");
     refused(KL_TYPE(DOUBLE), "1e-400", KL_E_TYPE, "value \"1e-400\" is out of range for type double");
@@ -65,6 +67,7 @@ static void test_floats(void **state) {
     assert_true(parse(KL_TYPE(DOUBLE), big).d == 10.0 / 9);
 }
 
+/* Checks the accepted and rejected spellings of booleans. */
 static void test_booleans(void **state) {
     static const char *const yes[] = {"t", "true", "TRUE", "tr", "y", "yes", "ye", "on", "1", " True "};
     static const char *const no[] = {"f", "false", "fals", "n", "no", "off", "of", "0"};
@@ -82,6 +85,7 @@ static void test_booleans(void **state) {
     }
 }
 
+/* Checks the accepted and rejected formats of UUIDs. */
 static void test_uuids(void **state) {
     const char *want = "3f0c1e9a-0b1c-4d2e-8f30-112233445566";
     reads(KL_TYPE(UUID), "3f0c1e9a-0b1c-4d2e-8f30-112233445566", want);
@@ -114,7 +118,7 @@ static void test_bytes(void **state) {
     }
 }
 
-/* Rounded once, whatever way they are read. */
+/* Checks that FLOAT parsing agrees with strtof, so that no code path rounds twice. */
 static void test_floats_of_decimals(void **state) {
     char text[64];
     for (int i = 0; i < 200000; i++) {
@@ -125,11 +129,13 @@ static void test_floats_of_decimals(void **state) {
             fail_msg("%s is %.9g", text, v.d);
         }
     }
-    struct kl_val v; /* as a double it is in the middle between 1 and the next float; it lies above */
+    /* The next value is above the midpoint of 1 and the next float, but rounds to exactly that midpoint as a double. */
+    struct kl_val v;
     assert_int_equal(kl_val_parse(KL_TYPE(FLOAT), KL_S("1.0000000596046448"), &arena, &v, NULL), KL_OK);
     assert_true(v.d == (double)strtof("1.0000000596046448", NULL));
 }
 
+/* Checks parsing of embeddings, including dimension mismatches and elements that are not finite. */
 static void test_embeddings(void **state) {
     reads(emb(3), "[0.1, 0.2,-3e10]", "[0.1,0.2,-3e+10]");
     reads(emb(1), " [ 1 ] ", "[1]");
@@ -150,6 +156,7 @@ static void test_embeddings(void **state) {
     }
 }
 
+/* Checks the validation of TEXT, JSON and FILE input, and that parsed strings borrow the input. */
 static void test_texts(void **state) {
     reads(KL_TYPE(TEXT), "  h\xc3\xa9llo ", "  h\xc3\xa9llo ");
     reads(KL_TYPE(JSON), " {\"a\":[1,2]} ", " {\"a\":[1,2]} ");
@@ -163,7 +170,7 @@ static void test_texts(void **state) {
     assert_int_equal(kl_val_parse(KL_TYPE(NULL), text, NULL, &v, NULL), KL_OK);
     assert_true(v.type == KL_T_TEXT && v.flags == KL_VAL_UNKNOWN);
     assert_int_equal(kl_val_parse((struct kl_type){.id = 77}, text, &arena, &v, NULL), KL_E_TYPE);
-    /* a message quotes a beginning, cut between characters */
+    /* An error message quotes only a prefix of long input, truncated at a character boundary. */
     char big[1000];
     for (int i = 0; i < 999; i++) {
         big[i] = "\xe2\x82\xac"[i % 3];
@@ -175,6 +182,7 @@ static void test_texts(void **state) {
 
 static void json(struct kl_val v, const char *want) { assert_string_equal(JSON_OF(&v), want); }
 
+/* Checks how each type is written as a cell of a JSON result. */
 static void test_json_cells(void **state) {
     json(kl_val_null(KL_T_BIGINT), "null");
     json(kl_val_bool(true), "true");
@@ -205,6 +213,7 @@ static void test_json_cells(void **state) {
 
 static void sql(struct kl_val v, const char *want) { assert_string_equal(SQL_OF(&v), want); }
 
+/* Checks how each type is written as a SQL literal. */
 static void test_sql_literals(void **state) {
     sql(kl_val_null(KL_T_TEXT), "NULL");
     sql(kl_val_bool(true), "TRUE");
@@ -262,6 +271,7 @@ static const char *random_bytes(size_t n, bool text) {
     return p;
 }
 
+/* Returns a random value of a random type, and stores the type in *t. */
 static struct kl_val random_value(struct kl_type *t) {
     static const uint8_t ids[] = {KL_T_BOOLEAN, KL_T_SMALLINT, KL_T_INT, KL_T_BIGINT, KL_T_FLOAT, KL_T_DOUBLE,
         KL_T_TEXT, KL_T_UUID, KL_T_BYTES, KL_T_EMBEDDING, KL_T_DECIMAL};
@@ -303,7 +313,8 @@ static struct kl_val random_value(struct kl_type *t) {
     return kl_val_str(t->id, kl_slice(f, t->dim * sizeof(*f)));
 }
 
-/* parse(to_text(v)) == v, and equal values hash alike, also after a copy. */
+/* Checks that parsing a value's text form returns the same value with the same hash, and that a copy equals the
+ * original. */
 static void test_round_trips(void **state) {
     for (int i = 0; i < 100000; i++) {
         struct kl_type t;
@@ -319,7 +330,7 @@ static void test_round_trips(void **state) {
     }
 }
 
-/* Every way into the number, fast or not, rounds as the C library does. */
+/* Checks that both the fast and the slow parsing paths round like strtod and strtof. */
 static void test_against_strtod(void **state) {
     for (int i = 0; i < 100000; i++) {
         char text[64];
@@ -341,8 +352,8 @@ static void test_against_strtod(void **state) {
     }
 }
 
-/* The shortest text: no shorter one reads back. Compared with the library's own digits at one
- * fewer. */
+/* Checks that doubles print with the fewest digits possible: printf's output with one digit fewer must parse to a
+ * different value. */
 static void test_shortest(void **state) {
     for (int i = 0; i < 20000; i++) {
         double d = random_double();
@@ -368,6 +379,7 @@ static void test_shortest(void **state) {
     }
 }
 
+/* Checks that parsing, copying and casting fail cleanly when the arena's limit is exceeded. */
 static void test_budget(void **state) {
     struct kl_arena small;
     struct kl_val v, keep = kl_val_i64(7);

@@ -1,5 +1,5 @@
-/* Frames of a client, and those it gets from a server: known bytes of RFC 6455, every length and cut, what a server may
- * not send. */
+/* Tests the client side of the WebSocket frame codec: the examples from RFC 6455, every length encoding, split input,
+ * and invalid server frames. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -15,14 +15,15 @@
 static void known_bytes(void **state) {
     static const uint8_t mask[4] = {0x37, 0xfa, 0x21, 0x3d};
     struct kl_buf out = {0};
-    kl_ws_put_masked(&out, KL_WS_TEXT, KL_S("Hello"), mask); /* section 5.7 */
+    kl_ws_put_masked(&out, KL_WS_TEXT, KL_S("Hello"), mask); /* example from RFC 6455, section 5.7 */
     assert_true(kl_slice_eq(kl_buf_view(&out), KL_S("\x81\x85\x37\xfa\x21\x3d\x7f\x9f\x4d\x51\x58")));
     kl_buf_deinit(&out);
     char accept[29];
-    assert_true(kl_ws_accept_key(KL_S("dGhlIHNhbXBsZSBub25jZQ=="), accept)); /* section 1.3 */
+    assert_true(kl_ws_accept_key(KL_S("dGhlIHNhbXBsZSBub25jZQ=="), accept)); /* example from RFC 6455, section 1.3 */
     assert_string_equal(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
 }
 
+/* Checks that server frames with each length encoding are parsed correctly when they arrive in two pieces. */
 static void every_length_and_cut(void **state) {
     static const size_t lengths[] = {0, 1, 125, 126, 127, 65535, 65536, 70000};
     char *payload = kl_xmalloc(70000);
@@ -52,7 +53,7 @@ static void every_length_and_cut(void **state) {
     free(payload);
 }
 
-/* What a client sends is what a server reads. */
+/* Checks that the server's parser decodes the masked frames that a client writes. */
 static void a_server_reads_them(void **state) {
     static const size_t lengths[] = {0, 1, 125, 126, 65535, 65536};
     static const uint8_t mask[4] = {1, 2, 3, 4};
@@ -71,15 +72,16 @@ static void a_server_reads_them(void **state) {
     free(payload);
 }
 
+/* Checks that a client rejects invalid server frames with a reason. */
 static void refusals(void **state) {
     static const struct kl_slice bad[] = {
-        KL_S("\xC1\x00"),                                 /* RSV1: compression that nobody agreed on */
+        KL_S("\xC1\x00"),                                 /* RSV1 is set, but compression was not negotiated */
         KL_S("\x83\x00"),                                 /* reserved opcode */
         KL_S("\x8B\x00"),                                 /* reserved control opcode */
-        KL_S("\x81\x80\x01\x02\x03\x04"),                 /* masked */
-        KL_S("\x09\x00"),                                 /* control in fragments */
-        KL_S("\x89\x7E\x00\x7E"),                         /* control too long */
-        KL_S("\x81\x7F\x00\x00\x00\x00\x10\x00\x00\x00"), /* 256 MiB */
+        KL_S("\x81\x80\x01\x02\x03\x04"),                 /* a server must not mask its frames */
+        KL_S("\x09\x00"),                                 /* fragmented control frame */
+        KL_S("\x89\x7E\x00\x7E"),                         /* control frame longer than 125 bytes */
+        KL_S("\x81\x7F\x00\x00\x00\x00\x10\x00\x00\x00"), /* 256 MiB exceeds the size limit */
         KL_S("\x81\x7F\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF"),
     };
     for (size_t i = 0; i < KL_LEN(bad); i++) {

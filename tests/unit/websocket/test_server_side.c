@@ -1,4 +1,5 @@
-/* Frames from clients: every kind, every split, every way to break the rules. */
+/* Tests the server side of the WebSocket frame codec: every frame type, input split at any byte, and protocol
+ * violations. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -12,7 +13,8 @@
 #define LIMIT 1000
 #define FIN 0x80
 
-/* One masked frame; the length takes `bytes` extra bytes (0, 2, 8), which must fit. */
+/* Appends one masked frame whose first byte is `first`. The extended length field has `bytes` bytes (0, 2 or 8), and
+ * `n` must fit in that encoding. */
 static void put_raw(struct kl_buf *b, unsigned first, unsigned bytes, const void *payload, size_t n) {
     static const uint8_t mask[4] = {0x37, 0xFA, 0x21, 0x3D};
     kl_buf_u8(b, (uint8_t)first);
@@ -30,14 +32,15 @@ static void put(struct kl_buf *b, unsigned first, const void *payload, size_t n)
     put_raw(b, first, n < 126 ? 0 : n <= 0xFFFF ? 2 : 8, payload, n);
 }
 
-/* Feeds `b` in pieces of `step` and writes what happened as text. */
+/* Feeds `in` to a parser in pieces of `step` bytes. Appends each event to `out` as a letter followed by its payload in
+ * parentheses, and stores the close code in *code. */
 static void run(struct kl_slice in, size_t step, struct kl_buf *out, uint16_t *code) {
     static const char *const names[] = {"", "T", "B", "L", "I", "O", "C", "X"};
     struct kl_ws_parser p;
     kl_ws_parser_init(&p, LIMIT);
     for (size_t at = 0; at < in.len; at += step) {
         size_t n = KL_MIN(step, in.len - at);
-        char *piece = kl_xmalloc(n); /* exact, so that the sanitizers see a read past it */
+        char *piece = kl_xmalloc(n); /* allocated with the exact size, so that a sanitizer detects reads past the end */
         memcpy(piece, in.ptr + at, n);
         struct kl_slice rest = kl_slice(piece, n);
         while (rest.len) {
@@ -58,7 +61,7 @@ static void run(struct kl_slice in, size_t step, struct kl_buf *out, uint16_t *c
     kl_ws_parser_deinit(&p);
 }
 
-/* The same events however the bytes arrive. */
+/* Asserts that `in` produces the expected events and close code for every piece size tested, and then empties `in`. */
 static void expect(struct kl_buf *in, const char *want, unsigned want_code) {
     for (size_t step = 1; step <= in->len; step += in->len > 200 && step > 20 ? 97 : 1) {
         struct kl_buf out = {0};
@@ -100,7 +103,7 @@ static void a_character_split_between_fragments(void **state) {
     expect(&b, "T(\xF0\x9F\x98\x80)", 0);
 }
 
-/* Wrong as soon as nothing that follows could make it right, and not earlier. */
+/* Checks that a text fragment is rejected as soon as no continuation could make it valid UTF-8, and not earlier. */
 static void text_fails_early(void **state) {
     static const struct {
         const char *begin;
@@ -115,11 +118,12 @@ static void text_fails_early(void **state) {
         put(&b, KL_WS_TEXT, cases[i].begin, strlen(cases[i].begin));
         expect(&b, cases[i].possible ? "" : "X()", cases[i].possible ? 0 : 1007);
         put(&b, KL_WS_TEXT, cases[i].begin, strlen(cases[i].begin));
-        put(&b, FIN | KL_WS_CONT, "", 0); /* what is begun must also be completed */
+        put(&b, FIN | KL_WS_CONT, "", 0); /* a message must not end in the middle of a character */
         expect(&b, "X()", 1007);
     }
 }
 
+/* Checks payloads around the boundaries of the length encodings, and at the size limit. */
 static void lengths(void **state) {
     static const size_t sizes[] = {0, 1, 7, 8, 9, 125, 126, 127, 128, LIMIT - 1, LIMIT};
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
@@ -166,6 +170,7 @@ static void without_end_is_cut_off(void **state) {
     expect(&b, "X()", 1009);
 }
 
+/* Checks close frames with missing, valid and invalid status codes and reasons. */
 static void closes(void **state) {
     struct kl_buf b = {0};
     put(&b, FIN | KL_WS_CLOSE, "", 0);
@@ -199,18 +204,19 @@ static void broken(const void *bytes, size_t n, unsigned code) {
     expect(&b, "X()", code);
 }
 
+/* Checks the close code for each kind of protocol violation and for invalid UTF-8. */
 static void broken_rules(void **state) {
     struct kl_buf b = {0};
-    broken("\x81\x05hello", 7, 1002);    /* not masked */
-    broken("\xC1\x80\0\0\0\0", 6, 1002); /* RSV1: compression was not agreed */
-    broken("\x83\x80\0\0\0\0", 6, 1002); /* opcodes that mean nothing */
+    broken("\x81\x05hello", 7, 1002);    /* a client frame must be masked */
+    broken("\xC1\x80\0\0\0\0", 6, 1002); /* RSV1 is set, but compression was not negotiated */
+    broken("\x83\x80\0\0\0\0", 6, 1002); /* reserved opcodes */
     broken("\x8B\x80\0\0\0\0", 6, 1002);
-    broken("\x80\x80\0\0\0\0", 6, 1002);       /* continues nothing */
+    broken("\x80\x80\0\0\0\0", 6, 1002);       /* continuation without a first fragment */
     broken("\x09\x80\0\0\0\0", 6, 1002);       /* fragmented ping */
-    broken("\x89\xFE\0\x7E\0\0\0\0", 8, 1002); /* long ping */
-    broken("\x81\xFE\0\x05\0\0\0\0", 8, 1002); /* lengths that are not minimal */
+    broken("\x89\xFE\0\x7E\0\0\0\0", 8, 1002); /* ping longer than 125 bytes */
+    broken("\x81\xFE\0\x05\0\0\0\0", 8, 1002); /* lengths that do not use the shortest encoding */
     broken("\x81\xFF\0\0\0\0\0\0\xFF\xFF\0\0\0\0", 14, 1002);
-    broken("\x81\xFF\x80\0\0\0\0\0\0\0\0\0\0\0", 14, 1002); /* the 64th bit */
+    broken("\x81\xFF\x80\0\0\0\0\0\0\0\0\0\0\0", 14, 1002); /* the most significant bit of the length is set */
     put(&b, KL_WS_TEXT, "a", 1);
     put(&b, FIN | KL_WS_TEXT, "b", 1);
     expect(&b, "X()", 1002);
@@ -222,6 +228,7 @@ static void broken_rules(void **state) {
     expect(&b, "B(\xC3)", 0);
 }
 
+/* Checks that the parser releases its buffers between messages, but not during a fragmented message. */
 static void idle_holds_no_memory(void **state) {
     struct kl_buf b = {0};
     struct kl_ws_parser p;
@@ -237,7 +244,7 @@ static void idle_holds_no_memory(void **state) {
     assert_null(p.control.data);
     assert_int_equal(kl_ws_feed(&p, &in), KL_WS_NEED_MORE);
     assert_false(kl_ws_settle(&p));
-    assert_int_equal(p.message.len, 4); /* an unfinished message stays */
+    assert_int_equal(p.message.len, 4); /* the incomplete message is still buffered */
     kl_ws_parser_deinit(&p);
     kl_buf_deinit(&b);
 }
@@ -261,7 +268,7 @@ static void close_frames(void **state) {
     assert_memory_equal(b.data, "\x88\x04\x03\xF0no", 6);
     kl_buf_clear(&b);
     memset(longer, 'a', sizeof longer);
-    memcpy(longer + 122, "\xC3\xA9", 2); /* the cut would be in the middle of it */
+    memcpy(longer + 122, "\xC3\xA9", 2); /* truncating the reason at 123 bytes would split this character */
     kl_ws_put_close(&b, 1000, kl_slice(longer, sizeof longer));
     assert_int_equal(b.len, 2 + 2 + 122);
     kl_buf_deinit(&b);
@@ -269,7 +276,7 @@ static void close_frames(void **state) {
 
 static void accept_key(void **state) {
     char accept[29];
-    assert_true(kl_ws_accept_key(KL_S("dGhlIHNhbXBsZSBub25jZQ=="), accept)); /* the example of RFC 6455 */
+    assert_true(kl_ws_accept_key(KL_S("dGhlIHNhbXBsZSBub25jZQ=="), accept)); /* example from RFC 6455 */
     assert_string_equal(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     assert_false(kl_ws_accept_key(KL_S(""), accept));
     assert_false(kl_ws_accept_key(KL_S("dGhlIHNhbXBsZSBub25jZQ"), accept));
