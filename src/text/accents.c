@@ -1,11 +1,12 @@
-/* Letters without their accents. */
+/* Maps accented letters to their unaccented forms. */
 #include "text/internal.h"
 
 #include <pthread.h>
 
-#define CODES 0x2000 /* no letter with an accent is beyond */
+#define CODES 0x2000 /* all mapped letters have code points below this */
 
-/* Each letter without its accent: a code, or two ASCII letters, the first in the higher byte; 0: itself. */
+/* The unaccented form of each letter: a code point, or two ASCII letters with the first in the high byte. 0 means
+ * unchanged. */
 static uint16_t unaccented[CODES];
 
 static void add(struct kl_slice without, struct kl_slice letters) {

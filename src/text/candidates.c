@@ -1,7 +1,8 @@
-/* Which texts may answer a query, out of lists of the texts that have a word.
+/* Finds the documents that may match a query, using the list of documents for each word.
  *
- * An AND or a phrase takes what its sides have in common, an OR both. A negation says nothing that lists of words could
- * tell, so it lets every text in; so does whatever it leaves open. Whoever asks looks at the texts themselves then. */
+ * AND and phrases intersect the sets of their operands, and OR takes the union. A negation cannot be evaluated from
+ * word lists, so it admits every document, and so does any operator that it leaves unrestricted. The caller rechecks
+ * the candidates against the query. */
 #include "text/internal.h"
 
 struct search {
@@ -13,14 +14,14 @@ struct search {
 };
 struct found {
     struct kl_text_set set;
-    bool any; /* every text may */
+    bool any; /* every document is a candidate */
 };
 
 static enum kl_rc no_room(const struct search *s) {
     return kl_fail(s->err, KL_E_TOO_LARGE, "the search finds more texts than fit into its memory");
 }
 
-/* What is in both, or in either. ret may be a or b. */
+/* Computes the union (if `either`) or the intersection of two sets in the arena. ret may be the same as a or b. */
 static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, const struct kl_text_set *b, bool either,
     struct kl_text_set *ret) {
     size_t room = either ? a->n + b->n : KL_MIN(a->n, b->n), i = 0, j = 0, n = 0;
@@ -46,6 +47,8 @@ static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, con
     return KL_OK;
 }
 
+/* Computes the candidates for the subtree at node `at`. Skips the right operand if the left one determines the
+ * result. */
 static enum kl_rc find(const struct search *s, uint32_t at, struct found *ret) {
     const struct kl_text__node *n = &s->q->nodes[at];
     struct found l = {0}, r = {0};
@@ -81,7 +84,7 @@ enum kl_rc kl_text_candidates(const struct kl_text_query *q, kl_text_find_word *
     return KL_OK;
 }
 
-/* ---- lists as bytes ---- */
+/* ---- delta-encoded ID lists ---- */
 
 void kl_text_put_id(struct kl_buf *out, int64_t before, int64_t id) {
     KL_ASSERT(id > before);

@@ -1,5 +1,5 @@
-/* The passage of a text that shows why it was found: the window of so many words with the most of the query's words in
- * it, different ones before repeated ones, each between marks. */
+/* Highlighting: selects the window of a given number of words that contains the most query terms, preferring distinct
+ * terms to repetitions, and marks each match. */
 #include "text/internal.h"
 
 #include <stdlib.h>
@@ -29,7 +29,8 @@ static void find_hits(struct kl_text_query *q, int language, struct kl_slice tex
     }
 }
 
-/* The first place of the best window. Hits come in and go out on its two sides; what is in it is counted by term. */
+/* Returns the first position of the best window of `size` words. It slides the window over the hits, and counts the
+ * hits per term. */
 static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint32_t size) {
     uint64_t best = 0;
     uint32_t from = 1, distinct = 0;
@@ -41,7 +42,7 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
             distinct -= --q->terms[h->list[out].term].count == 0;
         }
         uint64_t score = ((uint64_t)distinct << 32) + (in - out + 1);
-        if (score > best) { /* the words found stand in its middle */
+        if (score > best) { /* center the hits in the window */
             uint32_t used = h->list[in].place - h->list[out].place + 1, room = (size - used) / 2;
             best = score;
             from = h->list[out].place > room ? h->list[out].place - room : 1;
@@ -50,6 +51,7 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
     return h->words > size ? KL_MIN(from, h->words - size + 1) : 1;
 }
 
+/* Appends s, escaping HTML special characters if `html` is set. */
 static void put(struct kl_buf *out, struct kl_slice s, bool html) {
     for (size_t i = 0; i < s.len; i++) {
         char c = s.ptr[i];
@@ -67,7 +69,7 @@ static void put(struct kl_buf *out, struct kl_slice s, bool html) {
     }
 }
 
-/* The bytes of words [from, from + size). */
+/* Returns the part of the document that contains the words at positions [from, from + size). */
 static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t size) {
     struct kl_text_reader r;
     struct kl_text_word w;
@@ -79,6 +81,7 @@ static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t siz
     return kl_slice(text.ptr + start, end - start);
 }
 
+/* Appends `part` of the document with marks around the hits. In HTML mode, an ellipsis indicates omitted text. */
 static void write_marked(const struct hits *h, struct kl_slice text, struct kl_slice part,
     const struct kl_text_marks *m, struct kl_buf *out) {
     size_t at = (size_t)(part.ptr - text.ptr), end = at + part.len;
@@ -88,7 +91,7 @@ static void write_marked(const struct hits *h, struct kl_slice text, struct kl_s
         if (hit->from >= at && hit->to <= end) {
             size_t to = hit->to;
             for (; i + 1 < h->n && h->list[i + 1].from == to && h->list[i + 1].to <= end; i++) {
-                to = h->list[i + 1].to; /* words without blanks are marked as one */
+                to = h->list[i + 1].to; /* adjacent hits without a separator share one mark */
             }
             put(out, kl_slice(text.ptr + at, hit->from - at), m->html);
             kl_buf_slice(out, m->before);

@@ -1,69 +1,79 @@
-/* Shared inside text/: what a query is made of. */
+/* Declarations that are private to text/, mainly the representation of a query. */
 #ifndef KL_TEXT_INTERNAL_H
 #define KL_TEXT_INTERNAL_H
 
 #include "text/text.h"
 
-/* The stem of a folded word, borrowed until the next call on this thread; false: a stop word. */
+/* Computes the stem of a lowercase word. Returns false if it is a stop word. The stem is valid until the next call on
+ * this thread. */
 bool kl_text__stem(int language, struct kl_slice word, bool ascii, struct kl_slice *ret);
-/* Whether a stem begins with the byte that its word begins with. */
+/* Returns true if stemming in this language never changes the first byte of a word. */
 bool kl_text__keeps_first(int language);
 
-/* accents.c: a letter in lower case, without its accent. */
+/* Appends a lowercase letter without its accent. Defined in accents.c. */
 void kl_text__put_unaccented(struct kl_buf *out, uint32_t letter);
 
-#define KL_TEXT__MAX_DEPTH 100 /* of parentheses and negations */
+#define KL_TEXT__MAX_DEPTH 100 /* maximum nesting depth of parentheses and negations */
 #define KL_TEXT__NONE UINT32_MAX
 #define KL_TEXT__CHAINS 256
 
 enum kl_text__op { KL_TEXT__WORD, KL_TEXT__NOT, KL_TEXT__AND, KL_TEXT__OR, KL_TEXT__PHRASE };
 struct kl_text__node {
     uint8_t op;
-    uint32_t distance;    /* PHRASE: from the last word of the left to the first of the right */
-    uint32_t left, right; /* nodes; WORD: left is the word; NOT: left */
+    uint32_t distance;    /* for PHRASE, the distance from the left operand's last word to the right operand's first */
+    uint32_t left, right; /* indexes of the child nodes; NOT uses only left; for WORD, left is the index of the term */
 };
 struct kl_text__places {
-    uint32_t *at; /* rising */
+    uint32_t *at; /* word positions in ascending order */
     uint32_t n, cap;
 };
 struct kl_text__term {
-    struct kl_slice stem; /* or what the word begins with as it is written */
+    struct kl_slice stem; /* the stem or prefix to search for */
     uint8_t part;         /* enum kl_text_part */
-    bool wanted;          /* stands somewhere that is not negated */
-    uint16_t next;        /* of its chain: number + 1; 0: it is the last */
+    bool wanted;          /* the term occurs at least once without negation */
+    uint16_t next;        /* index + 1 of the next term in the hash chain, or 0 at the end */
     uint32_t count;
     struct kl_text__places places;
 };
 struct kl_text_query {
     struct kl_arena arena;
     struct kl_text__node *nodes;
-    uint32_t n_nodes, cap_nodes, root; /* NONE: no words */
+    uint32_t n_nodes, cap_nodes, root; /* root is KL_TEXT__NONE if the query has no words */
     struct kl_text__term *terms;
     uint32_t n_terms, cap_terms;
-    uint8_t first[256]; /* which bytes its words begin with */
-    /* Terms by the hash of their stem: number + 1 of the first. Each chain ends with all that are prefixes. */
+    uint8_t first[256]; /* nonzero for each byte with which a term starts */
+    /* Hash table of the terms by stem; each entry is the index + 1 of a chain's first term. Every chain ends with all
+     * prefix terms. */
     uint16_t chains[KL_TEXT__CHAINS];
-    bool ordered; /* has a phrase or a negation: all words of a text have to be read */
-    /* Of the text looked at last. */
-    bool places;              /* are kept */
-    uint32_t words, distinct; /* distinct: of a vector only */
+    bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
+    /* The remaining fields describe the document that was processed last. */
+    bool places;              /* word positions are being recorded */
+    uint32_t words, distinct; /* number of words, and of distinct words (counted only for a tsvector) */
 };
 
-/* The next term that a word is found by; after NULL: the first. */
+/* Returns the next term after `after` that matches the word, or NULL. Pass NULL to get the first match. */
 struct kl_text__term *kl_text__find_term(
     const struct kl_text_query *q, const struct kl_text_word *w, const struct kl_text__term *after);
-/* match.c: a text's words are given to a query one by one, then it is asked. */
+/* Starts matching a new document (match.c). The caller then feeds the words to the query one by one, and finally calls
+ * kl_text__matches or kl_text__end. `positions` forces word positions to be recorded. */
 void kl_text__begin(struct kl_text_query *q, bool places);
+/* Records one word of the document. Returns true if it matches any term. */
 bool kl_text__see(struct kl_text_query *q, const struct kl_text_word *w);
-bool kl_text__answers(struct kl_text_query *q); /* the last thing to ask: places may be gone then */
-void kl_text__end(struct kl_text_query *q);     /* in place of that: a query is kept, a long text's places are not */
+/* Returns true if the words fed so far match the query. This may free the recorded positions, so call it last. */
+bool kl_text__answers(struct kl_text_query *q);
+/* Finishes a document without evaluating the query. Frees long position lists, because queries are cached. */
+void kl_text__end(struct kl_text_query *q);
+/* Splits a document into words and feeds them to the query. Fails if the step budget is exhausted. */
 enum kl_rc kl_text__see_text(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, struct kl_err *err);
+/* Feeds the lexemes of a tsvector in text form to the query. Fails if it is malformed or the step budget is
+ * exhausted. */
 enum kl_rc kl_text__see_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err);
 
-/* Charged for each byte of a text that is read. */
+/* Number of steps that are charged for each byte of a document. */
 #define KL_TEXT__STEPS_A_BYTE 8
+/* Charges the steps for reading `bytes` of a document. The cost grows with the size of q, which may be NULL. */
 static inline enum kl_rc kl_text__charge(
     const struct kl_text_query *q, struct kl_steps *s, size_t bytes, struct kl_err *err) {
     return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_A_BYTE + (q ? q->n_nodes / 4 : 0)), err);

@@ -1,13 +1,14 @@
-/* Whether a text answers a query. Its words are counted, with their places where the query asks for order; then the
- * tree is evaluated.
+/* Decides whether a document matches a query. It counts the occurrences of each term, records their positions if the
+ * query needs them, and then evaluates the tree.
  *
- * A phrase is evaluated over sets of places. As in PostgreSQL, a set may be negated (!draft stands wherever `draft`
- * does not), and the place of a phrase is that of its last word, with the number of places before it that it covers. */
+ * A phrase is evaluated over sets of positions. As in PostgreSQL, a set may be negated (!draft matches at every
+ * position where `draft` does not). The position of a phrase is that of its last word, and its width is the number of
+ * earlier positions that it covers. */
 #include "text/internal.h"
 
 #include <stdlib.h>
 
-#define KEPT_PLACES 1000 /* of a word, for the next text */
+#define KEPT_PLACES 1000 /* largest position list that a term retains for the next document */
 
 static bool begins(struct kl_slice s, struct kl_slice with) {
     return s.len >= with.len && memcmp(s.ptr, with.ptr, with.len) == 0;
@@ -25,7 +26,7 @@ static bool fits(const struct kl_text__term *t, const struct kl_text_word *w) {
     KL_UNREACHABLE();
 }
 
-/* Words with accents have two stems, and look at all terms. */
+/* An accented word has two stems, so it is compared with all terms instead of using the hash table. */
 struct kl_text__term *kl_text__find_term(
     const struct kl_text_query *q, const struct kl_text_word *w, const struct kl_text__term *after) {
     if (w->accents) {
@@ -42,7 +43,7 @@ struct kl_text__term *kl_text__find_term(
     return i > 0 ? &q->terms[i - 1] : NULL;
 }
 
-/* ---- the words of a text ---- */
+/* ---- feeding a document ---- */
 
 void kl_text__begin(struct kl_text_query *q, bool places) {
     q->words = q->distinct = 0;
@@ -79,17 +80,18 @@ enum kl_rc kl_text__see_text(
     return KL_OK;
 }
 
-/* ---- sets of places ---- */
+/* ---- sets of positions ---- */
 
 struct places {
     const uint32_t *at;
     uint32_t n, width;
     bool negated;
-    uint32_t *own; /* to be freed */
+    uint32_t *own; /* allocation that the holder must free, or NULL */
 };
 enum { BOTH = 1, LEFT = 2, RIGHT = 4 };
 
-/* The places that are in both, only left, only right. */
+/* Shifts and merges two sets of positions. `which` selects the positions to keep: those in both sets, only in the left,
+ * or only in the right. */
 static struct places merge(
     const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, unsigned which) {
     struct places ret = {.own = kl_xmalloc(((size_t)l->n + r->n + 1) * sizeof(uint32_t))};
@@ -110,7 +112,7 @@ static bool find(const struct kl_text_query *q, uint32_t at, struct places *ret)
 
 static bool find_not(const struct kl_text_query *q, uint32_t at, struct places *ret) {
     bool is = find(q, at, ret);
-    if (is && ret->n == 0 && ret->negated) { /* what is everywhere is nowhere now */
+    if (is && ret->n == 0 && ret->negated) { /* the operand matches everywhere, so its negation matches nowhere */
         ret->negated = false;
         return false;
     }
@@ -137,6 +139,7 @@ static bool find_either(
     return ret->negated || ret->n > 0;
 }
 
+/* Computes the positions at which an AND, OR or PHRASE node matches. Returns false if there are none. */
 static bool find_pair(const struct kl_text_query *q, const struct kl_text__node *n, struct places *ret) {
     struct places l = {0}, r = {0};
     bool has_l = find(q, n->left, &l), has_r = (has_l || n->op == KL_TEXT__OR) && find(q, n->right, &r);
@@ -162,7 +165,7 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
     return is;
 }
 
-/* False: nowhere. */
+/* Computes the positions at which the subtree at node `at` matches. Returns false if there are none. */
 static bool find(const struct kl_text_query *q, uint32_t at, struct places *ret) {
     const struct kl_text__node *n = &q->nodes[at];
     *ret = (struct places){0};
@@ -223,7 +226,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
         *ret = kl_text__answers(q);
         return KL_OK;
     }
-    /* More words can only make it true: the first ones may do. */
+    /* Without phrases or negations, further words cannot undo a match, so stop at the first match. */
     KL_TRY(kl_text__charge(q, steps, text.len, err));
     *ret = false;
     kl_text_read(&r, language, text);

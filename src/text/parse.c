@@ -1,13 +1,13 @@
-/* The languages of queries.
+/* Parsers for the query syntaxes.
  *
- *   web      what people type into search boxes; never an error
- *   question the same, where any word will do that is not ruled out
- *   plain    words, all of them wanted
- *   phrase   words, one after the other
+ *   web      the syntax of web search boxes; any input is valid
+ *   question like web, but any word that is not negated is enough for a match
+ *   plain    all words must occur
+ *   phrase   the words must occur consecutively
  *   formula  or := and ('|' and)*   and := phrase ('&' phrase)*   phrase := not (('<->' | '<N>') not)*
- *            not := '!' not | '(' or ')' | word [':*']      word: up to an operator or a blank, or in single quotes
+ *            not := '!' not | '(' or ')' | word [':*']      word: up to an operator or a space, or in single quotes
  *
- * Several words where one is expected (joe@example.com) are a phrase. */
+ * A token that consists of several words, such as joe@example.com, becomes a phrase. */
 #include "text/query.h"
 
 static bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
@@ -20,7 +20,7 @@ static void skip_blanks(struct kl_text__builder *b) {
     }
 }
 
-/* One word, as the syntax looks for it. */
+/* Adds the term for one word. The syntax determines whether the accented form, the unaccented form or both are used. */
 static enum kl_rc add_word(
     struct kl_text__builder *b, const struct kl_text_word *w, enum kl_text_part part, struct kl_text__part *ret) {
     struct kl_text__part plain;
@@ -37,12 +37,12 @@ static enum kl_rc add_word(
 
 static bool is_last_word(struct kl_text_reader r) {
     struct kl_text_word w;
-    r.language = KL_TEXT_SIMPLE; /* another stem would take the place of that of the word */
+    r.language = KL_TEXT_SIMPLE; /* stemming the next word would overwrite the stem of the current one */
     return !kl_text_next(&r, &w);
 }
 
-/* All words of a text in one: side by side, or one after the other at the distance that they have there. `last` is for
- * the last one; as in PostgreSQL, in a formula for all. */
+/* Adds all words of `text` and joins them with `op`. A phrase preserves the distances between the words. `last` selects
+ * how the last word is matched; in a formula it applies to all words, as in PostgreSQL. */
 static enum kl_rc words_of(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
     enum kl_text_part last, struct kl_text__part *ret) {
     struct kl_text_reader r;
@@ -52,7 +52,8 @@ static enum kl_rc words_of(struct kl_text__builder *b, struct kl_slice text, enu
     for (kl_text_read(&r, b->language, text); kl_text_next(&r, &w); any = true) {
         enum kl_text_part part = b->syntax == KL_TEXT_FORMULA || is_last_word(r) ? last : KL_TEXT_WHOLE;
         struct kl_text__part one = {.node = KL_TEXT__NONE};
-        if (!w.stop || (part != KL_TEXT_WHOLE && b->syntax != KL_TEXT_FORMULA)) { /* "the" may become "theatre" */
+        if (!w.stop || (part != KL_TEXT_WHOLE && b->syntax != KL_TEXT_FORMULA)) {
+            /* a stop word is a valid prefix: "the" may start "theater" */
             KL_TRY(add_word(b, &w, part, &one));
         }
         if (any) {
@@ -61,7 +62,7 @@ static enum kl_rc words_of(struct kl_text__builder *b, struct kl_slice text, enu
             *ret = one;
         }
     }
-    /* As in PostgreSQL, those that follow the last word are forgotten. */
+    /* As in PostgreSQL, stop words after the last word are ignored. */
     ret->after = 0;
     ret->before = ret->node == KL_TEXT__NONE ? 0 : ret->before;
     return KL_OK;
@@ -77,6 +78,8 @@ static struct kl_slice chunk(struct kl_text__builder *b) {
     return kl_slice(b->text.ptr + from, b->at - from);
 }
 
+/* Parses one operand of the web syntax: a phrase in double quotes, or a token that may end in '*' for a prefix
+ * match. */
 static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *ret) {
     if (next(b) == '"') {
         size_t from = ++b->at;
@@ -93,7 +96,7 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
     return words_of(b, word, KL_TEXT__PHRASE, last, ret);
 }
 
-/* "or" between two operands. */
+/* Consumes the keyword "or" and returns true, if it appears between two operands. */
 static bool takes_or(struct kl_text__builder *b, bool has_left) {
     struct kl_slice rest = kl_slice_from(b->text, b->at);
     bool is = has_left && rest.len > 3 && kl_slice_ieq(kl_slice(rest.ptr, 2), KL_S("or")) && is_blank(rest.ptr[2]) &&
@@ -102,6 +105,7 @@ static bool takes_or(struct kl_text__builder *b, bool has_left) {
     return is;
 }
 
+/* Parses the web, search and question syntaxes, which consist of words, quoted phrases, negations and "or". */
 static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_text__part before = {.node = KL_TEXT__NONE}, all = before, ruled_out = before, one;
     bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
@@ -133,7 +137,7 @@ static enum kl_rc bad_formula(struct kl_text__builder *b) {
     return kl_fail(b->err, KL_E_EXEC, "syntax error in tsquery: \"%.*s\"", KL_FMT(b->text));
 }
 
-/* In single quotes; a quote or backslash inside is doubled, or follows a backslash. */
+/* Reads a word in single quotes into `out`. A quote or backslash inside it is doubled or escaped with a backslash. */
 static enum kl_rc quoted(struct kl_text__builder *b, struct kl_buf *out) {
     for (b->at++; !ends(b); b->at++) {
         char c = next(b);
@@ -163,6 +167,7 @@ static enum kl_rc flags(struct kl_text__builder *b, enum kl_text_part *ret) {
     return *ret != KL_TEXT_WHOLE ? KL_OK : bad_formula(b);
 }
 
+/* Parses one word of a formula, which may be quoted and may be followed by ":*". */
 static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_buf text;
     enum kl_text_part prefix;
@@ -181,7 +186,7 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
     }
     struct kl_slice word = kl_buf_view(&text);
     if (rc == KL_OK && b->syntax == KL_TEXT__STORED) {
-        /* A word that is longer than any stem counts by its beginning, as in texts. */
+        /* A word that is longer than any stem is truncated, as it is in documents. */
         word = word.len > KL_TEXT_STEM_BYTES ? kl_utf8_cut(word, KL_TEXT_WORD_BYTES) : word;
         rc = kl_text__add_word(b, word, prefix, ret);
     } else if (rc == KL_OK) {
@@ -191,7 +196,8 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
     return rc;
 }
 
-/* The operator of this rank that comes next, with its distance. */
+/* Consumes the operator `op` if it comes next, and returns true if it did. For a phrase operator, stores its
+ * distance. */
 static bool takes_operator(struct kl_text__builder *b, enum kl_text__op op, uint32_t *distance) {
     skip_blanks(b);
     if (op != KL_TEXT__PHRASE) {
@@ -226,6 +232,7 @@ static bool takes_operator(struct kl_text__builder *b, enum kl_text__op op, uint
 
 static enum kl_rc formula(struct kl_text__builder *b, enum kl_text__op op, struct kl_text__part *ret);
 
+/* Parses a negation, a parenthesized expression or a word. Enforces the limit on the nesting depth. */
 static enum kl_rc formula_not(struct kl_text__builder *b, struct kl_text__part *ret) {
     enum kl_rc rc;
     skip_blanks(b);

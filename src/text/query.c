@@ -1,7 +1,8 @@
-/* Queries: a tree of words, built by the parsers (parse.c), printed as PostgreSQL prints a tsquery, kept by threads.
+/* Queries. A query is a tree of words that the parsers in parse.c build. This file constructs the tree, prints it in
+ * PostgreSQL's tsquery format, and caches queries per thread.
  *
- * Stop words leave the tree, and what is left of a phrase knows how many words are missing: "state of art" is
- * 'state' <2> 'art'. */
+ * Stop words are removed from the tree, and a phrase records the gaps that they leave: "state of art" becomes 'state'
+ * <2> 'art'. */
 #include "text/query.h"
 
 #include <pthread.h>
@@ -96,6 +97,7 @@ static void chain_term(struct kl_text_query *q, uint32_t i, uint16_t *chain) {
     *chain = (uint16_t)(i + 1);
 }
 
+/* Builds the hash table of terms. Prefix terms cannot be hashed, so they form the shared tail of every chain. */
 static void chain_terms(struct kl_text_query *q) {
     uint16_t prefixes = 0;
     for (uint32_t i = 0; i < q->n_terms; i++) {
@@ -113,6 +115,7 @@ static void chain_terms(struct kl_text_query *q) {
     }
 }
 
+/* Copies the nodes and terms from the builder into the query's arena, and builds the lookup tables. */
 static enum kl_rc keep(struct kl_text__builder *b, uint32_t root) {
     struct kl_text_query *q = b->q;
     q->root = root;
@@ -133,6 +136,7 @@ static enum kl_rc keep(struct kl_text__builder *b, uint32_t root) {
     return KL_OK;
 }
 
+/* Parses `text` into a new query, which the caller frees. */
 static enum kl_rc make(int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
     struct kl_text__builder *b = kl_xcalloc(1, sizeof(*b));
     struct kl_text_query *q = kl_xcalloc(1, sizeof(*q));
@@ -182,6 +186,7 @@ static int rank_of(uint8_t op) {
     return op == KL_TEXT__OR ? 1 : op == KL_TEXT__AND ? 2 : op == KL_TEXT__PHRASE ? 3 : op == KL_TEXT__NOT ? 4 : 5;
 }
 
+/* Appends the subtree at node `at`, in parentheses if its precedence is lower than `outer`. */
 static void print(const struct kl_text_query *q, uint32_t at, int outer, struct kl_buf *out) {
     const struct kl_text__node *n = &q->nodes[at];
     int rank = rank_of(n->op);
@@ -211,7 +216,7 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out) {
     }
 }
 
-/* ---- kept by threads ---- */
+/* ---- per-thread query cache ---- */
 
 #define KEPT_QUERIES 8
 
@@ -256,6 +261,7 @@ static struct kept_queries *kept_of_thread(void) {
     return all;
 }
 
+/* Returns a query from this thread's cache. On a miss, parses the query and evicts the least recently used one. */
 static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
     struct kept_queries *all = kept_of_thread();
     struct kept_query *oldest = &all->slots[0];

@@ -1,14 +1,15 @@
-/* Between the parsers of queries and the tree that they build. */
+/* The interface between the query parsers and the query tree that they build. */
 #ifndef KL_TEXT_QUERY_H
 #define KL_TEXT_QUERY_H
 
 #include "text/internal.h"
 
-#define KL_TEXT__STORED 100 /* a syntax beside enum kl_text_syntax: a formula whose words are stems already */
+/* An internal syntax in addition to enum kl_text_syntax: tsquery syntax whose words are already stems. */
+#define KL_TEXT__STORED 100
 
-/* A part of the tree, and how many words were left out before and after it. */
+/* A subtree of the query, with the number of stop words that were dropped before and after it. */
 struct kl_text__part {
-    uint32_t node; /* KL_TEXT__NONE: stop words only */
+    uint32_t node; /* KL_TEXT__NONE if there were only stop words */
     uint32_t before, after;
 };
 struct kl_text__builder {
@@ -21,11 +22,16 @@ struct kl_text__builder {
     struct kl_text__node nodes[4 * KL_TEXT_QUERY_WORDS];
     struct kl_text__term terms[KL_TEXT_QUERY_WORDS];
 };
+/* Adds a leaf for a stem, reusing an identical term. Fails if the query has too many words or is too large. */
 enum kl_rc kl_text__add_word(
     struct kl_text__builder *b, struct kl_slice stem, enum kl_text_part part, struct kl_text__part *ret);
+/* Combines two subtrees with AND, OR or PHRASE. Drops an operand that has only stop words, but accounts for it in
+ * phrase distances. */
 enum kl_rc kl_text__join(struct kl_text__builder *b, enum kl_text__op op, uint32_t distance, struct kl_text__part l,
     struct kl_text__part r, struct kl_text__part *ret);
+/* Negates a subtree. A subtree that has only stop words is returned unchanged. */
 enum kl_rc kl_text__negate(struct kl_text__builder *b, struct kl_text__part of, struct kl_text__part *ret);
-enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret); /* parse.c */
+/* Parses the builder's text in its syntax, and returns the root of the tree. Defined in parse.c. */
+enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret);
 
 #endif

@@ -1,12 +1,12 @@
-/* How well a text answers a query: BM25, and PostgreSQL's ts_rank. */
+/* Ranks documents against a query, with BM25 or with PostgreSQL's ts_rank. */
 #include "text/internal.h"
 
 #include <math.h>
 
 /* ---- BM25 ---- */
 
-#define K1 1.2 /* how soon more of the same word stops to count */
-#define B 0.75 /* how much long texts lose */
+#define K1 1.2 /* controls how quickly repetitions of a word stop adding to the score */
+#define B 0.75 /* controls how strongly long documents are penalized */
 #define USUAL_WORDS 50
 
 enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
@@ -23,12 +23,12 @@ enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice t
     return KL_OK;
 }
 
-/* ---- ts_rank ---- (every word has the weight D, 0.1) */
+/* ---- ts_rank (every word has the default weight D, 0.1) ---- */
 
 #define WEIGHT 0.1f
 #define PAIR_STEPS 20
 
-/* Each further occurrence counts less: the sum of 1/i^2 has a limit. */
+/* Ranks by term frequency. The i-th occurrence of a term counts 1/i^2, and the sum is divided by its limit, pi^2/6. */
 static float rank_or(const struct kl_text_query *q) {
     float sum = 0;
     for (uint32_t i = 0; i < q->n_terms; i++) {
@@ -45,7 +45,8 @@ static double nearness(uint32_t distance) {
     return distance > 100 ? 1e-30 : 1.0 / (1.005 + 0.05 * exp((double)distance / 1.5 - 2));
 }
 
-/* Ranks words higher if they are near each other. Charges each pair of positions as it compares them. */
+/* Ranks by proximity, so that terms near each other score higher. Charges steps for each pair of positions that it
+ * compares. */
 static enum kl_rc rank_and(const struct kl_text_query *q, struct kl_steps *steps, float *ret, struct kl_err *err) {
     double rest = 1;
     bool any = false;

@@ -1,5 +1,5 @@
-/* Languages: stems by libstemmer, stop words, and what each thread keeps of both. Most words of a text are among a few
- * thousand, so their stems are found in a table instead of being worked out. */
+/* Languages: stemming with libstemmer, stop words, and a per-thread cache of both. A few thousand words make up most of
+ * any document, so most stems come from the cache. */
 #include "text/internal.h"
 
 #include <libstemmer.h>
@@ -22,10 +22,10 @@ struct kept {
 
 static const char *languages[MAX_LANGUAGES] = {"simple"};
 static int n_languages = 1, english;
-static bool mixed[MAX_LANGUAGES]; /* as in PostgreSQL, words of another script have English ones between them */
+static bool mixed[MAX_LANGUAGES]; /* as in PostgreSQL, these languages stem ASCII words as English */
 static pthread_key_t kept_key;
 
-/* Sorted. */
+/* The English stop words, sorted for binary search. */
 static const char *const english_stops[] = {
 #define STOP(word) #word,
 #include "text/stop_english.def"
@@ -99,12 +99,12 @@ static struct kl_slice work_out(struct kept *k, int language, struct kl_slice wo
         KL_ASSERT(*s);
     }
     const sb_symbol *stem = sb_stemmer_stem(*s, (const sb_symbol *)word.ptr, (int)word.len);
-    KL_ASSERT(stem); /* memory is gone */
+    KL_ASSERT(stem); /* NULL means out of memory */
     struct kl_slice found = kl_slice(stem, (size_t)sb_stemmer_length(*s));
     return found.len > 0 && found.len <= KL_TEXT_STEM_BYTES ? found : word;
 }
 
-/* English endings alone change. */
+/* English stemming changes only the endings of words, and `simple` changes nothing. */
 bool kl_text__keeps_first(int language) { return language == KL_TEXT_SIMPLE || language == english; }
 
 bool kl_text__stem(int language, struct kl_slice word, bool ascii, struct kl_slice *ret) {

@@ -1,128 +1,145 @@
-/* Full-text search without a database: the words of a text, queries over words, how well a text answers one, and the
- * passage that shows it.
+/* Full-text search, independent of the database: tokenizing, queries, matching, ranking and highlighting.
  *
- * Words. A word is a run of letters, digits and the marks between them, in lower case; everything else separates. What
- * is written without blanks is found as such, since a query treats it as a phrase: joe@example.com is the phrase
- * "joe example com", so it is also found by `example`. Scripts that are written without blanks (Chinese, Japanese,
- * Thai ...) give one word a character, for the same reason.
+ * Words. A word is a run of letters, digits and combining marks, converted to lowercase. Every other character is a
+ * separator. A query treats a token without spaces as a phrase, so joe@example.com is the phrase "joe example com", and
+ * is also found by `example`. In scripts that are written without spaces (Chinese, Japanese, Thai, ...), each character
+ * is a word, and sequences are found as phrases too.
  *
- * Accents. "cafe" finds "café": a word with an accent has a second stem, that of the word without. PostgreSQL's
- * functions know the first one only.
+ * Accents. "cafe" finds "café", because an accented word has a second stem, that of the unaccented word. The
+ * PostgreSQL-compatible functions use only the first stem.
  *
- * Stems. A language reduces words to their stems ("invoices" and "invoiced" to "invoic") and passes over its stop words
- * ("the"), which still take a place. `simple` does neither. A stop word inside an address (it@example.com) is kept.
- * Words longer than KL_TEXT_WORD_BYTES count by their beginning.
+ * Stems. A language reduces words to their stems ("invoices" and "invoiced" to "invoic") and skips its stop words
+ * ("the"), which still occupy a position. The language `simple` does neither. A stop word inside an address
+ * (it@example.com) is not skipped. Words are truncated to KL_TEXT_WORD_BYTES.
  *
- * Stems and stop words are PostgreSQL's; docs/sql.md says where words are cut in another way.
+ * Stems and stop words are the same as in PostgreSQL. docs/sql.md lists the differences in tokenizing.
  *
- * Any thread; what a thread needs again (stemmers, stems, queries) it keeps. A query holds working
- * memory, so it serves one thread at a time. */
+ * Any thread may call these functions. Each thread caches its stemmers, stems and queries. A query contains working
+ * memory, so only one thread may use it at a time. */
 #ifndef KL_TEXT_TEXT_H
 #define KL_TEXT_TEXT_H
 
 #include "base/base.h"
 
 #define KL_TEXT_WORD_BYTES 128
-#define KL_TEXT_STEM_BYTES (KL_TEXT_WORD_BYTES + 16) /* some languages put letters behind a word */
+#define KL_TEXT_STEM_BYTES (KL_TEXT_WORD_BYTES + 16) /* in some languages, stemming can make a word longer */
 #define KL_TEXT_QUERY_WORDS 256
 
 /* ---- languages ---- */
-/* 'english', 'pg_catalog.german', 'simple'; numbers are for memory only. KL_E_EXEC: there is none of this name. */
+/* Looks up a language such as 'english', 'pg_catalog.german' or 'simple'. Returns KL_E_EXEC if it does not exist. The
+ * resulting number must not be stored on disk. */
 enum kl_rc kl_text_language(struct kl_slice name, int *ret, struct kl_err *err);
+/* Returns the name of a language. */
 const char *kl_text_language_name(int language);
 #define KL_TEXT_SIMPLE 0
 
 /* ---- words ---- */
-struct kl_text_word {        /* texts: until the next word is read */
-    struct kl_slice stem;    /* PostgreSQL's lexeme */
-    struct kl_slice plain;   /* the stem of `written`: the same as `stem` in a word without accents */
-    struct kl_slice written; /* in lower case, without accents */
-    uint32_t place;          /* from 1; stop words count */
+struct kl_text_word {        /* the slices are valid until the next word is read */
+    struct kl_slice stem;    /* the stem, which PostgreSQL calls the lexeme */
+    struct kl_slice plain;   /* the stem of `written`; equal to `stem` if the word has no accents */
+    struct kl_slice written; /* the unstemmed word in lowercase, without accents */
+    uint32_t place;          /* 1-based position in the document; stop words are counted */
     bool stop, accents;
-    size_t from, to; /* bytes of the text */
+    size_t from, to; /* byte range of the word in the document */
 };
 struct kl_text_reader {
     struct kl_slice text;
     size_t at;
     int language;
     uint32_t place;
-    bool bound;           /* the word before is part of the same address */
-    const uint8_t *first; /* 256: words that begin with another byte are passed over like stop words; NULL: all count */
+    bool bound; /* the previous word is part of the same address */
+    /* Optional table of 256 flags. A word whose first byte is not flagged is skipped like a stop word. */
+    const uint8_t *first;
     char word[KL_TEXT_WORD_BYTES + 4], written[KL_TEXT_WORD_BYTES + 4], stem[KL_TEXT_STEM_BYTES];
 };
+/* Initializes a reader that splits `text` into words. The reader borrows the text. */
 void kl_text_read(struct kl_text_reader *r, int language, struct kl_slice text);
+/* Reads the next word, which may be a stop word. Returns false at the end. */
 bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret);
 
 /* ---- queries ---- */
 enum kl_text_syntax {
-    KL_TEXT_WEB,      /* invoice -draft "net 30" or receipt, and invo* for stems that begin so */
-    KL_TEXT_QUESTION, /* the same, but any of its words will do: an answer repeats few words of a question */
-    KL_TEXT_PLAIN,    /* every word */
-    KL_TEXT_PHRASE,   /* the words one after the other */
-    KL_TEXT_FORMULA,  /* & | ! <-> <2> ( ) and invo:* */
-    KL_TEXT_SEARCH    /* what a search box takes: as WEB, accents aside, and sett* finds words that are written so */
+    KL_TEXT_WEB,      /* web search syntax: invoice -draft "net 30" or receipt; invo* matches a prefix of a stem */
+    KL_TEXT_QUESTION, /* like WEB, but any word matches, because an answer repeats few words of a question */
+    KL_TEXT_PLAIN,    /* all words must occur */
+    KL_TEXT_PHRASE,   /* the words must occur consecutively */
+    KL_TEXT_FORMULA,  /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
+    /* for search boxes: like WEB, but ignores accents, and sett* matches a prefix of the unstemmed word */
+    KL_TEXT_SEARCH
 };
 struct kl_text_query;
-/* KL_E_EXEC: a formula that is none, too many words, too deep. One without words is valid and finds nothing. */
+/* Parses a query, which the caller frees with kl_text_query_free. Returns KL_E_EXEC for a syntax error, too many words
+ * or too deep nesting. A query without words is valid and matches nothing. */
 enum kl_rc kl_text_query_new(
     int language, enum kl_text_syntax syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err);
+/* Frees a query from kl_text_query_new. Accepts NULL. */
 void kl_text_query_free(struct kl_text_query *q);
-/* The query from those that this thread keeps, made when it is none of them. Borrowed until the next call here. */
+/* Returns a query from this thread's cache, parsing it if necessary. The query is valid until the thread next uses the
+ * cache. */
 enum kl_rc kl_text_query_get(
     int language, enum kl_text_syntax syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err);
-/* PostgreSQL's form of a tsquery: 'invoic' & !'draft' & 'net' <-> '30'. A query can be read back from it. */
+/* Appends a query in PostgreSQL's tsquery format, such as 'invoic' & !'draft' & 'net' <-> '30'. kl_text_query_stored
+ * parses this format. */
 void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out);
+/* Works like kl_text_query_get for the output of kl_text_query_print, whose words are not stemmed again. */
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err);
 
-/* Whether a text answers it. Steps are charged, here and below. */
+/* Sets *ret to true if the document matches the query. Like all functions below that take `steps`, it charges its work
+ * to that budget. */
 enum kl_rc kl_text_match(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, bool *ret, struct kl_err *err);
-/* The words of a text in PostgreSQL's form of a tsvector, 'invoic':3 'net':1,8, and the same question over that. */
+/* Appends the words of a document in PostgreSQL's tsvector format, such as 'invoic':3 'net':1,8. */
 enum kl_rc kl_text_vector(
     int language, struct kl_slice text, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
-/* One text after the other, as vectors: PostgreSQL's a || b. */
+/* Appends the concatenation of two tsvectors, like PostgreSQL's a || b. */
 enum kl_rc kl_text_vector_join(
     struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
+/* Sets *ret to true if a tsvector in text form matches the query. */
 enum kl_rc kl_text_match_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, bool *ret, struct kl_err *err);
 
-/* ---- how well ---- */
-/* BM25 with equal weights for all words; 0 for a text that does not answer. It rises with each further occurrence by
- * less, and falls with the length of the text. It depends on the text alone: the same wherever it is asked for, and
- * nothing about other texts shows in it. */
+/* ---- ranking ---- */
+/* Computes a BM25 score with equal weights for all words, or 0 if the document does not match. Each further occurrence
+ * of a word adds less, and longer documents score lower. The score uses no statistics about other documents, so it is
+ * the same in every context and reveals nothing about them. */
 enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
     double *ret, struct kl_err *err);
-/* PostgreSQL's ts_rank; how: its normalization, a sum of 1 2 8 16 32. */
+/* Computes PostgreSQL's ts_rank. `normalization` is a sum of the flags 1, 2, 8, 16 and 32. */
 enum kl_rc kl_text_ts_rank(
     struct kl_text_query *q, struct kl_slice vector, int how, struct kl_steps *steps, float *ret, struct kl_err *err);
 
-/* ---- what an index needs ---- */
-/* Numbers of texts, rising, each once. */
+/* ---- index support ---- */
+/* A set of document IDs, in ascending order and without duplicates. */
 struct kl_text_set {
     int64_t *ids;
     size_t n;
 };
 enum kl_text_part {
-    KL_TEXT_WHOLE,  /* this stem, with or without accents */
-    KL_TEXT_PREFIX, /* one that begins so */
-    KL_TEXT_WRITTEN /* any stem of a word that is written so at its beginning, without accents */
+    KL_TEXT_WHOLE,  /* matches this exact stem, with or without accents */
+    KL_TEXT_PREFIX, /* matches stems that start with this prefix */
+    KL_TEXT_WRITTEN /* matches words whose unstemmed, unaccented form starts with this prefix */
 };
-/* The texts that have such a word, and perhaps others. In the arena. */
+/* Callback that looks up the documents that contain a word, and allocates the result in the arena. False positives are
+ * allowed. */
 typedef enum kl_rc kl_text_find_word(void *ctx, struct kl_slice word, enum kl_text_part part, struct kl_arena *arena,
     struct kl_text_set *ret, struct kl_err *err);
-/* Texts that may answer the query, by their words alone: none that does is missing. *ret_any: any text may. */
+/* Computes a superset of the documents that match a query, using only lookups of single words. Sets *ret_any if the
+ * lookups cannot exclude any document. */
 enum kl_rc kl_text_candidates(const struct kl_text_query *q, kl_text_find_word *find, void *ctx, struct kl_arena *arena,
     struct kl_text_set *ret, bool *ret_any, struct kl_err *err);
-/* A list of numbers as bytes: each by its distance from the one before. */
+/* Appends an ID to a delta-encoded list. `before` is the previous ID, which must be smaller. */
 void kl_text_put_id(struct kl_buf *out, int64_t before, int64_t id);
-bool kl_text_read_id(struct kl_reader *r, int64_t *id); /* in: the one before, 0 at the start. False: the end */
+/* Reads the next ID of a delta-encoded list. On input, *id is the previous ID, or 0 at the start. Returns false at the
+ * end or on corrupt data. */
+bool kl_text_read_id(struct kl_reader *r, int64_t *id);
 
-/* ---- the passage that shows it ---- */
+/* ---- highlighting ---- */
 struct kl_text_marks {
-    struct kl_slice before, after; /* around each word that was looked for */
-    uint32_t most_words;           /* 0: the whole text */
-    bool html;                     /* the text's own < > & " are written as entities */
+    struct kl_slice before, after; /* strings to insert around each matching word */
+    uint32_t most_words;           /* maximum number of words in the excerpt; 0 means the whole document */
+    bool html;                     /* escape the document's < > & " as HTML entities */
 };
+/* Appends the excerpt of a document that best matches the query, with the matching words marked. */
 enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,
     struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
 

@@ -1,5 +1,5 @@
-/* The form in which PostgreSQL shows the words of a text: 'lexeme':place,place 'lexeme':place, in the order of
- * bytes. */
+/* Writes and reads PostgreSQL's tsvector format: 'lexeme':position,position 'lexeme':position, with the lexemes in byte
+ * order. */
 #include "text/internal.h"
 
 #include <stdlib.h>
@@ -22,7 +22,7 @@ static int compare(const void *x, const void *y) {
 
 static void quote(struct kl_buf *out, struct kl_slice s) {
     kl_buf_putc(out, '\'');
-    kl_buf_slice(out, s); /* no quote and no backslash is part of a word */
+    kl_buf_slice(out, s); /* words never contain quotes or backslashes, so no escaping is needed */
     kl_buf_putc(out, '\'');
 }
 
@@ -38,6 +38,7 @@ static void put(const struct seen_words *s, struct kl_buf *out) {
     }
 }
 
+/* Collects the stem and position of every word in a document, except for stop words. */
 static enum kl_rc collect(struct seen_words *s, int language, struct kl_slice text, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
@@ -74,7 +75,7 @@ enum kl_rc kl_text_vector(
 
 static enum kl_rc no_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "this is no text search vector"); }
 
-/* Takes 'lexeme': or the comma between two places from s, then the place. */
+/* Consumes a ':' or ',' and the position after it from s. Returns false if the lexeme has no more positions. */
 static bool next_place(struct kl_slice *s, uint32_t *ret) {
     if (s->len == 0 || (s->ptr[0] != ':' && s->ptr[0] != ',')) {
         return false;
@@ -86,7 +87,7 @@ static bool next_place(struct kl_slice *s, uint32_t *ret) {
     return true;
 }
 
-/* The lexeme at the start of s; its places follow. */
+/* Consumes the quoted lexeme at the start of s, and leaves s at the lexeme's positions. */
 static enum kl_rc next_lexeme(struct kl_slice *s, struct kl_slice *ret, struct kl_err *err) {
     *s = kl_slice_from(*s, s->len > 0 && s->ptr[0] == ' ');
     const char *end = s->len > 1 && s->ptr[0] == '\'' ? memchr(s->ptr + 1, '\'', s->len - 1) : NULL;
@@ -103,7 +104,7 @@ static int compare_places(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* A prefix finds several words, each with its own places. */
+/* Sorts the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
 static void sort_places(struct kl_text_query *q) {
     for (struct kl_text__term *t = q->terms; q->places && t < q->terms + q->n_terms; t++) {
         if (t->part != KL_TEXT_WHOLE && t->places.n > 1) {
@@ -129,7 +130,8 @@ enum kl_rc kl_text__see_vector(
     return KL_OK;
 }
 
-/* Adds the words of a vector, `shift` places later; they borrow from it. */
+/* Adds the words of a tsvector with their positions increased by `shift`, and raises *last to the highest position. The
+ * words borrow from `vector`. */
 static enum kl_rc add(
     struct seen_words *s, struct kl_slice vector, uint32_t shift, uint32_t *last, struct kl_err *err) {
     struct kl_slice stem;

@@ -1,9 +1,9 @@
-/* Where words begin and end. */
+/* The tokenizer, which splits a document into words. */
 #include "text/internal.h"
 
 #include <wctype.h>
 
-/* Written without blanks: each character is a word. */
+/* Returns true for characters of scripts that are written without spaces, in which each character is a word. */
 static bool stands_alone(uint32_t c) {
     return (c >= 0x0E00 && c <= 0x0EFF) ||                                 /* Thai, Lao */
            (c >= 0x1000 && c <= 0x109F) || (c >= 0x1780 && c <= 0x17FF) || /* Burmese, Khmer */
@@ -11,13 +11,13 @@ static bool stands_alone(uint32_t c) {
            (c >= 0xF900 && c <= 0xFAFF) || (c >= 0x20000 && c <= 0x3FFFF);
 }
 
-/* Accents written after their letter, and joiners: they belong to a word that has begun. */
+/* Returns true for combining marks and joiners, which can continue a word but not start one. */
 static bool is_mark(uint32_t c) {
     return (c >= 0x0300 && c <= 0x036F) || c == 0x200C || c == 0x200D || (c >= 0x1AB0 && c <= 0x1AFF) ||
            (c >= 0x1DC0 && c <= 0x1DFF) || (c >= 0x20D0 && c <= 0x20FF) || (c >= 0xFE00 && c <= 0xFE0F);
 }
 
-/* What an ASCII letter or digit is in lower case; 0: it separates. */
+/* The table below maps ASCII letters and digits to lowercase, and separators to 0. */
 #define GAP "\0\0\0\0\0\0"
 static const char lower[128] =
     GAP GAP GAP GAP GAP GAP GAP GAP "0123456789" GAP "\0"
@@ -31,7 +31,7 @@ static bool is_letter(uint32_t c) {
     return l ? iswalnum_l((wint_t)c, l) != 0 : c >= 0xC0;
 }
 
-/* Inside e-mail addresses, names of hosts and files. */
+/* Returns true for the characters that join words in email addresses, host names and file paths. */
 static bool is_joint(char c) { return c == '@' || c == '.' || c == '_' || c == '/'; }
 
 void kl_text_read(struct kl_text_reader *r, int language, struct kl_slice text) {
@@ -53,7 +53,7 @@ static size_t add_letter(char *word, size_t len, uint32_t c, bool unaccented) {
     return len + out.len <= KL_TEXT_WORD_BYTES ? len + out.len : len;
 }
 
-/* A word in lower case without its accents, in r->written. */
+/* Removes the accents from a lowercase word. The result is stored in r->written. */
 static struct kl_slice without_accents(struct kl_text_reader *r, struct kl_slice word) {
     size_t len = 0;
     for (struct kl_slice rest = word; rest.len > 0;) {
@@ -64,7 +64,8 @@ static struct kl_slice without_accents(struct kl_text_reader *r, struct kl_slice
     return len > 0 ? kl_slice(r->written, len) : word;
 }
 
-/* The word at r->at, in lower case, into r->word. */
+/* Reads the word at r->at into r->word in lowercase, and returns its length. Also reports whether it is all ASCII and
+ * whether it contains a digit. */
 static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_digit) {
     size_t len = 0;
     bool alone = false;
@@ -96,7 +97,8 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
     return len;
 }
 
-/* To the next word. What stands between tells whether both belong to one address. */
+/* Advances to the start of the next word, and returns false if there is none. Sets r->bound if the separator joins the
+ * two words into one address. */
 static bool skip(struct kl_text_reader *r) {
     size_t from = r->at;
     while (r->at < r->text.len) {
@@ -112,7 +114,7 @@ static bool skip(struct kl_text_reader *r) {
     return false;
 }
 
-/* Whether one character of an address stands between this word and the next. */
+/* Returns true if a single address character, such as '@' or '.', joins the current word to the next. */
 static bool binds_next(const struct kl_text_reader *r) {
     uint32_t c = 0;
     if (r->at + 1 >= r->text.len || !is_joint(r->text.ptr[r->at])) {
@@ -130,7 +132,7 @@ static bool is_ascii(struct kl_slice s) {
     return i == s.len;
 }
 
-/* Stop words are those of the word with its accents. */
+/* Sets the stems of a word, with and without accents. The accented form decides whether it is a stop word. */
 static void find_stems(struct kl_text_reader *r, struct kl_slice word, bool ascii, struct kl_text_word *ret) {
     struct kl_slice stem;
     if (!kl_text__stem(r->language, word, ascii, &ret->stem)) {
@@ -141,7 +143,8 @@ static void find_stems(struct kl_text_reader *r, struct kl_slice word, bool asci
     if (!ret->accents) {
         return;
     }
-    stem = kl_slice(r->stem, KL_MIN(ret->stem.len, sizeof(r->stem))); /* the next stem takes its place */
+    /* copy the stem, because the next stemming call overwrites it */
+    stem = kl_slice(r->stem, KL_MIN(ret->stem.len, sizeof(r->stem)));
     memcpy(r->stem, ret->stem.ptr, stem.len);
     ret->stem = stem;
     if (!kl_text__stem(r->language, ret->written, is_ascii(ret->written), &ret->plain)) {
