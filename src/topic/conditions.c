@@ -1,7 +1,7 @@
-/* The compiled conditions of sources. Any thread.
+/* A cache of the compiled conditions of topic sources. Any thread.
  *
- * Each transaction has a publisher of its own, and compiling a condition costs more than a short transaction. Writers
- * therefore share the conditions that they compile after a change of the catalog, and transactions look them up. */
+ * Each transaction has its own publisher, and compiling a condition costs more than a short transaction. Writer threads
+ * therefore cache the conditions that they compile after a catalog change, and transactions look them up. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -21,7 +21,7 @@ void kl_topic__condition_unref(struct kl_topic__condition *c) {
     }
 }
 
-/* Returns a new condition with one reference, or NULL if the text does not fit the table. */
+/* Returns a new condition with one reference, or NULL if the text is not valid for the table. */
 static struct kl_topic__condition *compile(struct kl_table *table, const char *text, struct kl_err *err) {
     struct kl_topic__condition *c = kl_xcalloc(1, sizeof(*c));
     c->refs = 1;

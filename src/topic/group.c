@@ -1,20 +1,24 @@
-/* Consumer groups: how far they have come, and acknowledging.
+/* Consumer groups: their positions and acknowledgments.
  *
- * Record of a group in a partition, KL_META_TOPIC_GROUP: u8 format (1) | u64 microseconds of its last change le | what
- * kl_progress_encode writes. It is written by acknowledgements, in a commit, and in two other cases: when a group
- * begins, since one that begins at the newest message must not miss what comes after, wherever the server was
- * restarted; and when a message is delivered again, so that one that always fails is given up at last.
+ * Each group has one KL_META_TOPIC_GROUP record per partition:
  *
- * All records of a topic are read at the first use of one. A group that is not in memory then is new. */
+ *     format u8 (1) | time of the last change in microseconds, u64 little-endian | output of kl_progress_encode
+ *
+ * A commit writes the record for each acknowledgment, and in two other cases. It is written when a group is created, so
+ * that a group that starts at the latest offset misses nothing after a restart. It is also written when a message is
+ * redelivered, so that a message that always fails eventually reaches max_deliveries.
+ *
+ * All group records of a topic are loaded when the first one is needed. A group that is not in memory after that is
+ * new. */
 #include "topic/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define FORMAT 1
-#define COMMIT_NS (30ll * 1000000000) /* that a transaction may take which has acknowledged a message */
+#define COMMIT_NS (30ll * 1000000000) /* lease extension that gives a transaction time to commit its acknowledgment */
 
-/* ---- who may be asked for ---- */
+/* ---- argument validation ---- */
 
 enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err) {
     return partition < (int64_t)t->options.partitions
@@ -48,10 +52,10 @@ void kl_topic__read_group_id(struct kl_slice id, uint32_t *ret_partition, struct
     *ret_name = kl_slice_from(id, sizeof(*ret_partition));
 }
 
-/* Over the records of a topic's groups. A key without `prefix` is what read_group_key takes. */
+/* Opens an iterator over a topic's group records. Strip `prefix` from a key before passing it to read_group_key. */
 static struct kl_iter *iterate_groups(struct kl_topics *ts, uint32_t topic, struct kl_buf *prefix) {
     kl_topic__meta_key(prefix, KL_META_TOPIC_GROUP, topic, 0, KL_SLICE_NONE);
-    prefix->len -= sizeof(uint16_t); /* every partition */
+    prefix->len -= sizeof(uint16_t); /* drop the partition number to match all partitions */
     struct kl_iter *it =
         kl_iter_new(ts->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_buf_view(prefix)});
     kl_iter_seek_first(it);
@@ -65,7 +69,8 @@ static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partiti
     return kl_slice(r.ptr, (size_t)(r.end - r.ptr));
 }
 
-/* end: of the log. */
+/* Decodes a group's record into a new progress, which is marked as corrupt on failure. `end` is the end offset of the
+ * partition. */
 static struct kl_progress *read_record(struct kl_slice record, uint64_t end) {
     struct kl_progress *p = kl_xcalloc(1, sizeof(*p));
     struct kl_reader r;
@@ -180,9 +185,9 @@ enum kl_rc kl_topic__find_or_begin(struct kl_topics *ts, struct kl_topic__state 
     return rc;
 }
 
-/* ---- acknowledging ---- */
+/* ---- acknowledgments ---- */
 
-/* The group that an operation is about, with state_lock, which stays held after KL_OK. */
+/* Acquires state_lock and finds the group that an operation refers to. The lock remains held only on success. */
 static enum kl_rc lock_group(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_topic__state **ret_s,
     struct kl_progress **ret, struct kl_err *err) {
     KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));
@@ -252,13 +257,13 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
         kl_progress_give_back(p, op->offset, now + delay_ns);
         kl_progress_blame(p, op->offset, op->value);
         kl_topic__tell_leases(ts, s, op->partition, op->group);
-        kl_topic__wake(s, (int)op->partition); /* also for later: who waits learns when */
+        kl_topic__wake(s, (int)op->partition); /* even with a delay, so that waiters learn the new due time */
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;
 }
 
-/* Of all partitions. */
+/* Replicates a group's leases for all partitions of the topic. */
 static void tell_leases(struct kl_topics *ts, const struct kl_topic *t, struct kl_slice group) {
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
@@ -314,7 +319,7 @@ void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice g
     tell_leases(ts, t, group);
 }
 
-/* Returns how many messages it has acknowledged. */
+/* Applies an operation to a group's progress. Returns the number of messages that it acknowledged. */
 static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     switch (op->kind) {
     case KL_TOPIC_ACK:
@@ -324,12 +329,13 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     case KL_TOPIC_SEEK:
         kl_progress_seek(p, op->offset);
         return 0;
-    default: /* KL_TOPIC_KEEP */
+    default: /* KL_TOPIC_KEEP only writes the record */
         return 0;
     }
 }
 
-/* A record has all that is acknowledged out of order: one for each of a thousand acknowledgements is much. */
+/* Returns true if operation `b` will write the same group record as `a`. A record lists all out-of-order
+ * acknowledgments, so writing it for each of a thousand acknowledgments would be expensive. */
 static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topic_op *b) {
     return b != NULL && (b->kind == KL_TOPIC_ACK || b->kind == KL_TOPIC_ACK_UPTO || b->kind == KL_TOPIC_KEEP) &&
            a->topic->id == b->topic->id && a->partition == b->partition && kl_slice_eq(a->group, b->group);
@@ -342,7 +348,7 @@ static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_bat
     kl_progress_encode(p, &record);
     kl_batch_put(batch, KL_CF_META, key, kl_buf_view(&record));
     kl_buf_deinit(&record);
-    p->stored = true; /* or the commit fails, and the group is read again */
+    p->stored = true; /* if the commit fails, the group is reloaded from the store */
 }
 
 enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
@@ -357,7 +363,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
         rc = KL_OK;
     }
     kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, op->partition, op->group);
-    if (rc == KL_E_NOT_FOUND) { /* it was dropped since the operation was checked: no reason to fail a commit */
+    if (rc == KL_E_NOT_FOUND) { /* the group was dropped after validation, which must not fail the commit */
         rc = KL_OK;
     } else if (op->kind == KL_TOPIC_FORGET && (rc == KL_OK || rc == KL_E_CORRUPT)) {
         kl_topic__forget_group(s, op->partition, op->group);
@@ -405,6 +411,7 @@ enum kl_rc kl_topic_position(struct kl_topics *ts, struct kl_topic *t, uint32_t 
     return rc;
 }
 
+/* Fills in the offsets, lag and lease statistics of the group that g->name and g->partition identify. */
 static enum kl_rc measure_group(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_topic_group *g, struct kl_err *err) {
     struct kl_topic__state *s;
@@ -429,7 +436,7 @@ static enum kl_rc measure_group(
     return rc;
 }
 
-/* When the message was written that holds the group back. */
+/* Sets g->oldest_ms to the timestamp of the group's oldest unacknowledged message, if there is one. */
 static enum kl_rc find_oldest(struct kl_topics *ts, uint32_t topic, struct kl_topic_group *g, struct kl_err *err) {
     struct kl_topic__head head;
     if (g->lag == 0) {
@@ -440,7 +447,7 @@ static enum kl_rc find_oldest(struct kl_topics *ts, uint32_t topic, struct kl_to
     return kl_topic__says_nothing(rc) ? KL_OK : rc;
 }
 
-/* One that was dropped meanwhile, or whose position is damaged, is left out. */
+/* Groups that were dropped concurrently, or whose record is corrupt, are skipped. */
 enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     void (*visit)(void *ctx, const struct kl_topic_group *g), void *ctx, struct kl_err *err) {
     struct kl_buf prefix = {0};

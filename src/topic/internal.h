@@ -1,4 +1,4 @@
-/* What the files of topic/ share. Not for other folders. */
+/* Internal declarations of the topic library. Other directories must not include this header. */
 #ifndef KL_TOPIC_INTERNAL_H
 #define KL_TOPIC_INTERNAL_H
 
@@ -6,31 +6,34 @@
 
 #include <pthread.h>
 
-/* One partition's log. Messages begin .. end can be read. A commit under way makes it first .. next. */
+/* The log of one partition. Readers see the offsets from `begin` to `end`. A commit in progress will change that range
+ * to `first` to `next`. */
 struct kl_topic__log {
-    uint64_t begin, end, end_bytes; /* guarded by state_lock */
-    uint64_t first, next, bytes;    /* guarded by publish_lock; bytes: of all messages ever written */
+    uint64_t begin, end, end_bytes; /* committed range, and total bytes written up to `end`; protected by state_lock */
+    /* pending range, and total bytes of all messages ever written; protected by publish_lock */
+    uint64_t first, next, bytes;
 };
-/* What memory has of a topic: from its first use until it is dropped. */
+/* The in-memory state of a topic, which exists from its first use until the topic is dropped. */
 struct kl_topic__state {
     uint32_t id, n_logs;
-    unsigned refs; /* kl_topics.states, and whoever uses it without state_lock; guarded by that */
+    /* one reference for kl_topics.states, and one per user outside state_lock; protected by state_lock */
+    unsigned refs;
     struct kl_topic__log *logs;
-    struct kl_map groups;            /* partition u32, name -> struct kl_progress; guarded by state_lock */
-    bool has_groups;                 /* all that have a record are in `groups`; guarded by state_lock */
-    struct kl_map schemas;           /* table id u32, version u32 -> struct kl_table, counted; guarded by state_lock */
-    struct kl_topic_waiter *waiters; /* guarded by state_lock */
+    struct kl_map groups;  /* partition u32, name -> struct kl_progress; protected by state_lock */
+    bool has_groups;       /* all stored groups have been loaded into `groups`; protected by state_lock */
+    struct kl_map schemas; /* table id u32, version u32 -> reference to a struct kl_table; protected by state_lock */
+    struct kl_topic_waiter *waiters; /* list of consumers that wait for messages; protected by state_lock */
 };
 struct kl_topics {
     struct kl_store *store;
     struct kl_topic_commits commits;
-    pthread_mutex_t publish_lock; /* from kl_publish to kl_publish_end */
-    pthread_mutex_t state_lock;   /* taken for moments; inside publish_lock */
-    struct kl_map states;         /* topic id u32 -> struct kl_topic__state; guarded by state_lock */
-    struct kl_map leases;         /* see leases.c; guarded by state_lock */
-    size_t leases_swept;          /* how many were left then; the same */
-    struct kl_map conditions;     /* see conditions.c; guarded by state_lock */
-    _Atomic uint64_t published, consumed, acknowledged; /* messages since the start */
+    pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
+    pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
+    struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
+    struct kl_map leases;         /* replicated lease records (leases.c); protected by state_lock */
+    size_t leases_swept;          /* number of lease records left after the last sweep; protected by state_lock */
+    struct kl_map conditions;     /* shared compiled conditions (conditions.c); protected by state_lock */
+    _Atomic uint64_t published, consumed, acknowledged; /* message counts since startup */
 };
 
 /* ---- log.c ---- */
@@ -38,112 +41,136 @@ struct kl_topic__key {
     char data[14];
     size_t len;
 };
-/* Of the log family: topic id u32 | partition u16 | offset u64. */
+/* Builds the key of a message in the log column family: topic id u32 | partition u16 | offset u64. */
 void kl_topic__message_key(struct kl_topic__key *k, uint32_t topic, uint32_t partition, uint64_t offset);
-bool kl_topic__is_message(struct kl_slice key); /* and not a schema */
-/* Of the meta family: kind u8 | topic id u32 | partition u16; a group's name follows. */
+/* Returns true if a key in the log column family belongs to a message, and false for a schema. */
+bool kl_topic__is_message(struct kl_slice key);
+/* Builds a key in the meta column family: kind u8 | topic id u32 | partition u16 | group name, which may be empty. */
 void kl_topic__meta_key(
     struct kl_buf *out, enum kl_meta_kind kind, uint32_t topic, uint32_t partition, struct kl_slice group);
-/* With state_lock. n_logs: partitions of the topic. */
+/* Returns a topic's state without adding a reference, and loads it on first use. `n_logs` is the number of partitions.
+ * Requires state_lock. */
 enum kl_rc kl_topic__state_get(
     struct kl_topics *ts, uint32_t topic, uint32_t n_logs, struct kl_topic__state **ret, struct kl_err *err);
-void kl_topic__state_unref(struct kl_topic__state *s); /* with state_lock */
-/* Of topics that the catalog has no more. */
+/* Releases one reference, and frees the state with the last one. Requires state_lock. */
+void kl_topic__state_unref(struct kl_topic__state *s);
+/* Releases the in-memory state of topics that are no longer in the catalog. */
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog);
-/* Where a partition begins now, as the commit under way writes it. With publish_lock. */
+/* Advances the start of a partition to `first` in the current commit, and adds its log record to the batch. Requires
+ * publish_lock. */
 void kl_topic__put_log(
     struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch);
-/* The table as it was when a row was written, counted. KL_E_CORRUPT: its record is missing. With state_lock. */
+/* Returns a new reference to the table schema with which a row was written. Returns KL_E_CORRUPT if the schema record
+ * is missing. Requires state_lock. */
 enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t table, uint32_t version,
     struct kl_table **ret, struct kl_err *err);
-/* Puts the table into the batch unless a commit has brought it along before. */
+/* Adds the table's schema record to the batch, unless an earlier commit is known to have written it. */
 enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_table *t,
     struct kl_batch *batch, struct kl_err *err);
-void kl_topic__forget_schemas(struct kl_topic__state *s); /* with state_lock: they are read and written again */
-void kl_topic__forget_groups(struct kl_topic__state *s);  /* with state_lock: they are read again */
+/* Clears the schema cache, so that schemas are read and written again. Requires state_lock. */
+void kl_topic__forget_schemas(struct kl_topic__state *s);
+/* Discards the in-memory groups, so that they are reloaded from the store. Requires state_lock. */
+void kl_topic__forget_groups(struct kl_topic__state *s);
 
 /* ---- group.c ---- */
-enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err); /* -1: any */
+/* Returns KL_E_NOT_FOUND if the topic has no such partition. Accepts -1, which means any partition. */
+enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err);
+/* Returns KL_E_INVALID_INPUT if a group name is too long or contains a NUL byte. */
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err);
-/* Reads the records of all groups unless memory has them. With state_lock, as what follows. */
+/* Loads all groups of the topic from the store, unless they are already in memory. Requires state_lock. */
 enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s, struct kl_err *err);
-/* KL_E_NOT_FOUND: the group was never there. KL_E_CORRUPT: its record is damaged. */
+/* Finds a group's progress in a partition. Returns KL_E_NOT_FOUND if the group does not exist there, or KL_E_CORRUPT if
+ * its record is corrupt. Requires state_lock. */
 enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice name, struct kl_progress **ret, struct kl_err *err);
+/* Finds the consumer's group in a partition, or creates it at the requested start. Sets c->began if the group is not
+ * stored yet. Requires state_lock. */
 enum kl_rc kl_topic__find_or_begin(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_consume *c, struct kl_progress **ret, struct kl_err *err);
-/* Memory alone is asked; NULL. */
+/* Returns a group's progress if it is in memory, or NULL. Never reads the store. Requires state_lock. */
 struct kl_progress *kl_topic__known_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
-/* Of a key of kl_topic__state.groups. */
+/* Splits a key of kl_topic__state.groups into partition and group name. */
 void kl_topic__read_group_id(struct kl_slice id, uint32_t *ret_partition, struct kl_slice *ret_name);
+/* Returns the offset at which c->start begins in the given log. For KL_START_TIME this is the end, and the caller must
+ * search. */
 uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_topic__log *l);
-/* Acknowledges in memory and puts the group's record into the batch, unless the next operation of the commit (or NULL)
- * will write it. */
+/* Applies a group operation, such as an acknowledgment, in memory and adds the group's record to the batch. Skips the
+ * record if `next`, the following operation of the commit or NULL, will write it. */
 enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
     const struct kl_topic_op *next, struct kl_batch *batch, struct kl_err *err);
+/* Releases the claim of kl_topic_claim, unless the message has been acknowledged. Acquires state_lock. */
 void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op);
-/* With state_lock. Its record stays. */
+/* Removes a group from memory, but keeps its stored record. Requires state_lock. */
 void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
 
-/* ---- leases.c, with state_lock ---- */
-/* After leases of the group were given, lengthened or ended. */
+/* ---- leases.c; requires state_lock ---- */
+/* Replicates a group's leases to the other nodes. Call this after leases were granted, extended or released. */
 void kl_topic__tell_leases(
     struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group);
-/* Gives a group that was just read the leases that were told last. */
+/* Applies the latest replicated leases to a group that was just loaded from the store. */
 void kl_topic__lay_leases(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p);
 
 /* ---- wait.c ---- */
-/* Whoever waits for messages of the partition; -1: of any. With state_lock. */
+/* Wakes the waiters of a partition, or of all partitions if `partition` is -1. Requires state_lock. */
 void kl_topic__wake(struct kl_topic__state *s, int partition);
-void kl_topic__wake_dropped(struct kl_topics *ts, struct kl_cat *cat); /* who waits for a topic that is gone */
+/* Wakes the waiters of topics that are no longer in the catalog. */
+void kl_topic__wake_dropped(struct kl_topics *ts, struct kl_cat *cat);
 
 /* ---- message.c ---- */
 struct kl_topic__head {
-    uint8_t op;      /* enum kl_change_op, or KL_TOPIC__PUBLISHED */
+    uint8_t op;      /* an enum kl_change_op, KL_TOPIC__PUBLISHED or KL_TOPIC__ERASED */
     uint8_t payload; /* enum kl_payload */
-    uint64_t at;     /* bytes of the log before it */
+    uint64_t at;     /* total size of the messages written to the partition before this one */
     int64_t timestamp_ms;
     struct kl_slice user;
 };
 #define KL_TOPIC__PUBLISHED 3
-#define KL_TOPIC__ERASED 4 /* its user was erased: nothing but the head is left, without the user */
-/* A message of a row, or with payload KEY of its key alone. KL_E_CORRUPT: the row cannot be read. */
+#define KL_TOPIC__ERASED 4 /* the message's user was erased; only the header remains, without the user */
+/* Encodes the message for a changed row, or only for its key if the payload is KL_PAYLOAD_KEY. Returns KL_E_CORRUPT if
+ * the row cannot be decoded. */
 enum kl_rc kl_topic__encode_row(
     struct kl_buf *out, const struct kl_topic__head *head, const struct kl_change *c, struct kl_err *err);
+/* Encodes the placeholder for an erased message, which keeps only its byte position and timestamp. */
 void kl_topic__encode_erased(struct kl_buf *out, const struct kl_topic__head *head);
+/* Encodes a message with an explicit key and value. A key whose ptr is NULL means no key. */
 void kl_topic__encode_text(
     struct kl_buf *out, const struct kl_topic__head *head, struct kl_slice key, struct kl_slice value);
+/* Parses a message's header and points *ret_rest at the remaining bytes. Returns KL_E_CORRUPT if the header is
+ * invalid. */
 enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *ret, struct kl_slice *ret_rest);
-/* Table id and version of a message with a row; false: it needs none. */
+/* Reads the table id and schema version of a message that contains a row. Returns false if the message needs no
+ * schema. */
 bool kl_topic__schema_of(
     const struct kl_topic__head *head, struct kl_slice rest, uint32_t *ret_table, uint32_t *ret_version);
-/* Key and payload, written into `text`, which is empty. table: as kl_topic__schema has it, or NULL. */
+/* Decodes a message into `ret`. A row's key and payload are rendered into `text`, which must be empty. `table` is the
+ * schema from kl_topic__schema, or NULL if the message needs none. */
 enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
     struct kl_arena *arena, struct kl_buf *text, struct kl_message *ret, struct kl_err *err);
 
 /* ---- conditions.c ---- */
-/* The condition of a source, bound to one version of its table. Immutable. */
+/* The compiled condition of a topic source, bound to one version of its table. Immutable. */
 struct kl_topic__condition {
     _Atomic unsigned refs;
-    struct kl_table *table; /* counted */
+    struct kl_table *table; /* holds a reference */
     struct kl_arena arena;
     struct kl_expr *expr;
 };
-/* Returns a shared condition or compiles a new one, counted. With `shares`, later calls find the new one. Returns NULL
- * and sets err if the text does not fit the table. */
+/* Returns a new reference to a shared condition, or compiles the condition. With `shares`, a newly compiled one is
+ * cached for later calls. Returns NULL and sets err if the text is not valid for the table. */
 struct kl_topic__condition *kl_topic__condition_get(
     struct kl_topics *ts, struct kl_table *table, const char *text, bool shares, struct kl_err *err);
 /* Releases one reference. Accepts NULL. */
 void kl_topic__condition_unref(struct kl_topic__condition *c);
-/* Stops sharing all conditions. Those that are in use stay valid. */
+/* Empties the cache of shared conditions. Conditions that are still referenced stay valid. */
 void kl_topic__conditions_clear(struct kl_topics *ts);
 
 /* ---- retention.c ---- */
-/* What a message's record begins with. KL_E_NOT_FOUND: it is gone. Without a lock. */
+/* Reads a message's header from the store. Returns KL_E_NOT_FOUND if the message has been removed. Needs no lock. */
 enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t partition, uint64_t offset,
     struct kl_topic__head *ret, struct kl_err *err);
-/* Of that: a message that was removed a moment ago, or is damaged. Others can still be told of. */
+/* Returns true if kl_topic__read_head failed only because the message was just removed or is corrupt. Callers that
+ * collect statistics ignore these errors. */
 static inline bool kl_topic__says_nothing(enum kl_rc rc) { return rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT; }
 
 #endif

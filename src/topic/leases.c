@@ -1,12 +1,12 @@
-/* Leases that outlive a server: in a cluster the others are told who holds which message, so that consumers keep them
- * when another server takes the lead.
+/* Lease replication. In a cluster, the leader sends the other nodes which consumer holds which message, so that leases
+ * survive a change of leader.
  *
- *     record   topic u32 | partition u32 | s group | when it was made i64 | when its last lease ends i64 |
- *              what kl_progress_encode_leases writes
+ *     record   topic u32 | partition u32 | s group | creation time i64 | expiry of the last lease i64 |
+ *              output of kl_progress_encode_leases
  *
- * A record has all leases of a group in a partition, and takes the place of the one before. Every server keeps the
- * newest ones, and lays them over a group whenever that is read from the store. An acknowledgement tells nothing: it is
- * in the store. Records whose leases have all ended are removed whenever their number has doubled. */
+ * A record contains all leases of a group in a partition, and replaces the previous record. Every node keeps the latest
+ * records, and applies them whenever it loads a group from the store. Acknowledgments need no record, because they are
+ * in the store. Expired records are swept whenever the number of records has doubled. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -14,7 +14,7 @@
 #define SWEEP_MIN 64
 
 struct leases {
-    int64_t made_ns, last_ns; /* of this server's clock */
+    int64_t made_ns, last_ns; /* creation time and expiry of the last lease, on the local monotonic clock */
     size_t len;
     char bytes[];
 };
@@ -25,7 +25,7 @@ static void put_key(struct kl_buf *b, uint32_t topic, uint32_t partition, struct
     kl_buf_lstr(b, group);
 }
 
-/* ---- with state_lock ---- */
+/* ---- functions that require state_lock ---- */
 
 static void sweep(struct kl_topics *ts, int64_t now) {
     struct kl_map_entry *e;
@@ -88,7 +88,7 @@ void kl_topic__lay_leases(
     }
 }
 
-/* ---- for the owner ---- */
+/* ---- public functions ---- */
 
 void kl_topics_tell_leases(struct kl_topics *ts) {
     struct kl_map_entry *e;
@@ -125,7 +125,7 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
     if (s != NULL && partition < s->n_logs) {
         kl_topic__forget_groups(s);
-        kl_topic__wake(s, (int)partition); /* messages may have been given back */
+        kl_topic__wake(s, (int)partition); /* messages may have become due */
     }
     pthread_mutex_unlock(&ts->state_lock);
     return KL_OK;

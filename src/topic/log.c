@@ -1,9 +1,13 @@
-/* Logs in the store, and what memory has of them.
+/* The stored logs of topic partitions, and their in-memory state.
  *
- * Records of the meta family, integers little-endian:
- *   KL_META_TOPIC_LOG     varint begin | varint next | varint bytes   written when messages are removed: `next` and
- *                         `bytes` are those of that moment, and count when no message is left
- * Messages and schemas lie in the log family; a schema has the key topic id | 0xffff | table id u32 | version u32. */
+ * When messages are removed, a KL_META_TOPIC_LOG record is written to the meta column family:
+ *
+ *     begin varint | next varint | bytes varint
+ *
+ * `next` and `bytes` are the values at that time, and are needed only if no message remains.
+ *
+ * Messages and schemas are stored in the log column family. A schema has the key topic id | 0xffff | table id u32 |
+ * version u32. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -65,7 +69,8 @@ void kl_topic__state_unref(struct kl_topic__state *s) {
     free(s);
 }
 
-/* Where the messages were removed up to, and how far the log had come then. */
+/* Reads a partition's log record, which holds its first offset, and its end and size as of the last removal. A missing
+ * record is not an error. */
 static enum kl_rc read_log_record(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_topic__log *l, struct kl_err *err) {
     struct kl_buf key = {0};
@@ -87,6 +92,7 @@ static enum kl_rc read_log_record(
                : KL_OK;
 }
 
+/* Loads a partition's offset range and size from its log record and its last message. `l` must be zeroed. */
 static enum kl_rc open_log(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_topic__log *l, struct kl_err *err) {
     struct kl_topic__key prefix;
@@ -104,7 +110,7 @@ static enum kl_rc open_log(
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), 6));
         uint64_t last = kl_read_be64(&r);
         if (kl_topic__head_decode(value, &head, &rest) !=
-            KL_OK) { /* its offset is known, its place among bytes is not */
+            KL_OK) { /* the offset is still known from the key, but the byte position is lost */
             kl_log_error("topic", "the last message of topic %u, partition %u is damaged", topic, partition);
             head.at = l->bytes;
         }
@@ -141,7 +147,8 @@ enum kl_rc kl_topic__state_get(
     return KL_OK;
 }
 
-/* Who waits for it has been told, and is gone by the next time. */
+/* Returns the state of a dropped topic that has no waiters, or NULL. Remaining waiters have been woken, and will be
+ * gone by the next sweep. */
 static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat *cat) {
     struct kl_map_entry *e;
     for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
@@ -155,7 +162,8 @@ static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat 
 
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog) {
     pthread_mutex_lock(&ts->state_lock);
-    struct kl_cat *cat = kl_catalog_try(catalog); /* a commit that publishes one may wait for this lock */
+    /* must not block: a commit that publishes a catalog may be waiting for state_lock */
+    struct kl_cat *cat = kl_catalog_try(catalog);
     for (struct kl_topic__state *s; cat != NULL && (s = find_dropped(ts, cat)) != NULL;) {
         kl_map_del(&ts->states, kl_slice((const char *)&s->id, sizeof(s->id)));
         kl_topic__state_unref(s);
@@ -186,7 +194,7 @@ enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partit
     pthread_mutex_lock(&ts->publish_lock);
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
-    if (s != NULL && partition < s->n_logs) { /* else it is read at its first use, or a schema */
+    if (s != NULL && partition < s->n_logs) { /* otherwise the topic is loaded on first use, or the key is a schema */
         rc = open_log(ts, topic, partition, &now, err);
         if (rc == KL_OK) {
             bool more = now.end > s->logs[partition].end;
@@ -269,7 +277,8 @@ enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uin
     return KL_OK;
 }
 
-/* The first message of a table's version brings the schema along, so that it can be read when the table is gone. */
+/* The schema is stored with the first message of each table version, so that messages stay readable after the table is
+ * dropped. */
 enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_table *t,
     struct kl_batch *batch, struct kl_err *err) {
     const struct schema_id id = {t->id, t->version};

@@ -1,15 +1,21 @@
-/* A message as it is stored, and as JSON for who reads it.
+/* The storage format of messages, and their conversion to JSON for readers.
  *
- * Record: u8 format (1) | u8 operation | u8 payload | varint bytes of the log before it | varint milliseconds since
- * 1970 | s user, then
- *   a row's payload full, diff   varint table id | varint schema version | u64 _seq le | s row | s row before
- *   payload key, published       u8 1: it has a key | s key | s value; of a standing query s types, unless empty
- *   erased                       nothing
+ * Every record starts with this header (s is a length-prefixed string):
  *
- * So a writer copies the bytes that it has at hand. Payloads of rows:
- *   full   every column, _seq, _deleted and _table ("ns:table")
- *   key    the columns of the primary key
- *   diff   those, _seq, _deleted, _table, and _changes: {"column": {"old": .., "new": ..}} of what is different */
+ *     format u8 (1) | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
+ *
+ * The rest depends on the kind of message:
+ *
+ *     row with payload full or diff   varint table id | varint schema version | _seq u64 le | s row | s previous row
+ *     payload key, or published       has key u8 | s key | s value | for a standing query: s types, unless empty
+ *     erased                          nothing
+ *
+ * The writer thread thus only copies row bytes that it already has. The JSON payload of a row contains:
+ *
+ *     full   every column, _seq, _deleted and _table ("ns:table")
+ *     key    the primary key columns
+ *     diff   the primary key columns, _seq, _deleted, _table, and for the changed columns
+ *            _changes: {"column": {"old": .., "new": ..}} */
 #include "topic/internal.h"
 
 #define FORMAT 1
@@ -38,7 +44,7 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
 
 /* ---- rows as JSON ---- */
 
-/* A row of a table, or none. */
+/* A decoded table row, which may be absent. */
 struct row {
     const struct kl_table *table;
     struct kl_row_view view;
@@ -74,7 +80,7 @@ static enum kl_rc put_key_cells(struct kl_buf *out, const struct row *r, struct 
     return KL_OK;
 }
 
-/* The primary key's text; of several columns a JSON object. */
+/* Appends the message key: the text of a single-column primary key, or a JSON object for a composite key. */
 static enum kl_rc put_key(struct kl_buf *out, const struct row *r, struct kl_arena *arena) {
     if (r->table->n_pk == 1) {
         struct kl_val v;
@@ -109,7 +115,8 @@ static enum kl_rc put_all_cells(struct kl_buf *out, const struct row *r, struct 
     return KL_OK;
 }
 
-/* Cells are compared as the JSON that they are shown as. */
+/* Appends the "_changes" object with the old and new value of each changed column. Values are compared by their JSON
+ * representation. */
 static enum kl_rc put_changes(
     struct kl_buf *out, const struct row *now, const struct row *before, struct kl_arena *arena) {
     struct kl_buf a = {0}, b = {0};
@@ -144,13 +151,14 @@ static enum kl_rc put_changes(
     return rc;
 }
 
-/* Whether the JSON of a cell is another value than what was written. NaN is a text there. */
+/* Returns true if a reader needs the column type to restore a value from its JSON. Floats are included, because NaN is
+ * written as a string. */
 static bool needs_type(uint8_t id) {
     return kl_type_is_float(id) || kl_type_is_temporal(id) || id == KL_T_JSON || id == KL_T_FILE || id == KL_T_BYTES;
 }
 
-/* {"sent_at":"Timestamp"}: the columns that a reader has to know the type of. Nothing when there are none. The object
- * begins at `from`, and is whole after each call. */
+/* Adds a column to a JSON object such as {"sent_at":"Timestamp"}, if readers need its type. The object starts at offset
+ * `from`, and is complete after each call. Nothing is written until a column needs it. */
 static void add_type(struct kl_buf *out, size_t from, struct kl_slice column, struct kl_type type) {
     if (!needs_type(type.id) || out->failed) {
         return;
@@ -170,6 +178,7 @@ void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_t
 
 /* ---- writing ---- */
 
+/* Appends the body of a KL_PAYLOAD_KEY message: the key as text, and the primary key columns as a JSON object. */
 static enum kl_rc put_key_message(struct kl_buf *out, const struct kl_change *c, struct kl_arena *arena) {
     struct row r;
     struct kl_buf key = {0}, value = {0};
@@ -237,6 +246,7 @@ bool kl_topic__schema_of(
     return !r.failed;
 }
 
+/* Renders a row message into `text`: first the key, whose length is returned in *ret_key_len, then the JSON payload. */
 static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
     struct kl_buf *text, size_t *ret_key_len, struct kl_arena *arena) {
     struct kl_reader r;
@@ -262,7 +272,7 @@ static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice 
     } else {
         KL_TRY(put_key_cells(text, &now, arena, &first));
         put_system_cells(text, &now, deleted, &first);
-        /* What a deletion leaves has the values that went. */
+        /* For a deletion, the stored row holds the deleted values, which are reported as the old ones. */
         struct row gone = deleted ? now : before;
         now.there = !deleted;
         KL_TRY(put_changes(text, &now, &gone, arena));

@@ -1,12 +1,13 @@
-/* See progress.h. The slots of floor .. next are a ring, so that acknowledging in order costs nothing but a step. */
+/* Implements progress.h. The slots from floor to next form a ring buffer, so an in-order acknowledgment takes constant
+ * time. */
 #include "topic/progress.h"
 
 #include <stdlib.h>
 
 struct kl_progress_slot {
-    int64_t due; /* from when on it may be handed out (again) */
+    int64_t due; /* time from which the message may be delivered or redelivered */
     uint64_t consumer;
-    char *reason; /* why it was given back last; NULL: nobody has said */
+    char *reason; /* reason for the last nack, or NULL */
     uint32_t deliveries;
     bool acked, claimed;
 };
@@ -48,7 +49,7 @@ static void grow_ring(struct kl_progress *p) {
     p->head = 0;
 }
 
-/* Widens the window by the next offset. */
+/* Appends a slot for the offset `next`, growing the ring if needed. */
 static void push_slot(struct kl_progress *p, struct kl_progress_slot slot) {
     if (window(p) == p->cap) {
         grow_ring(p);
@@ -57,7 +58,7 @@ static void push_slot(struct kl_progress *p, struct kl_progress_slot slot) {
     *slot_at(p, p->next - 1) = slot;
 }
 
-/* Narrows it by its first. A stretch of acknowledged ones ends where another slot follows. */
+/* Removes the slot at floor. If it was the last of an acknowledged range, decrements the range count. */
 static void pop_slot(struct kl_progress *p) {
     bool acked = slot_at(p, p->floor)->acked;
     set_reason(p, slot_at(p, p->floor), NULL);
@@ -74,7 +75,7 @@ static void pop_acked(struct kl_progress *p) {
     }
 }
 
-/* ---- handing out ---- */
+/* ---- delivery ---- */
 
 static void lease_again(struct kl_progress_slot *s, uint64_t consumer, int64_t until) {
     s->due = until;
@@ -82,7 +83,7 @@ static void lease_again(struct kl_progress_slot *s, uint64_t consumer, int64_t u
     s->deliveries++;
 }
 
-/* Those that are due, ascending; and when the first of the others will be. */
+/* Leases up to `max` due messages in ascending order, and recomputes first_due. Returns the count. */
 static size_t take_due(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max) {
     size_t n = 0;
@@ -178,15 +179,16 @@ uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int
     return n;
 }
 
-/* ---- acknowledging ---- */
+/* ---- acknowledgments ---- */
 
-/* A message that will be handed out again. */
+/* Appends a slot that is either acknowledged or immediately due. */
 static void push_due(struct kl_progress *p, bool acked) {
     push_slot(p, (struct kl_progress_slot){.due = INT64_MIN, .acked = acked});
     p->first_due = INT64_MIN;
 }
 
-/* Widens the window by messages that are due, up to and with the offset. False: it has no room. */
+/* Extends the window with due slots up to and including `offset`. Returns false if that exceeds the maximum window
+ * size. */
 static bool reach(struct kl_progress *p, uint64_t offset) {
     while (p->next <= offset && window(p) < KL_PROGRESS_WINDOW_MAX) {
         push_due(p, false);
@@ -255,7 +257,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
     size_t n = 0;
     for (uint64_t o = p->floor; o < p->next && o <= upto; o++) {
         if (o < p->floor) {
-            continue; /* acknowledging the first one moves floor */
+            continue; /* an earlier acknowledgment has moved floor past this offset */
         }
         const struct kl_progress_slot *s = slot_at(p, o);
         if (!s->acked && s->consumer == consumer) {
@@ -270,7 +272,7 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
         return false;
     }
     struct kl_progress_slot *s = slot_at(p, offset);
-    bool is_free = s->consumer == 0 && s->due == INT64_MIN; /* nobody has had it since the record was read */
+    bool is_free = s->consumer == 0 && s->due == INT64_MIN; /* not leased since the record was loaded */
     if (s->consumer != consumer && !is_free) {
         return false;
     }
@@ -339,7 +341,7 @@ void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct k
     }
 }
 
-/* ---- moving ---- */
+/* ---- repositioning ---- */
 
 void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
     bool stored = p->stored;
@@ -360,13 +362,14 @@ void kl_progress_trim(struct kl_progress *p, uint64_t first) {
     pop_acked(p);
 }
 
-/* ---- the record ---- */
+/* ---- stored record ---- */
 
 static uint32_t failures_of(const struct kl_progress_slot *s) {
     return s->acked || s->deliveries == 0 ? 0 : s->deliveries - (s->consumer != 0);
 }
 
-/* Where many messages fail differently often, those behind the first stretches begin anew. */
+/* Appends the ranges of messages with equal failure counts. At most KL_PROGRESS_RUNS_MAX ranges are stored; the counts
+ * of later messages restart at zero after a reload. */
 static void encode_failures(const struct kl_progress *p, struct kl_buf *out) {
     struct kl_buf list = {0};
     uint64_t last = p->floor, end;

@@ -1,117 +1,136 @@
-/* How far one consumer group has come in one partition of a topic, and which consumer holds which message.
+/* The progress of one consumer group in one partition of a topic, including which consumer holds which message.
  *
  *   offsets    0 ........ floor ......................... next ........ end of the log
- *              acknowledged     acknowledged, held or due      never handed out
+ *              acknowledged     acknowledged, leased or due    never delivered
  *
- * A message that is handed out is leased until a time. Past it, or when it was given back (nack), it is due, and the
- * next consumer that asks gets it first. Consumers of a group never hold the same message at the same time.
+ * A delivered message is leased to its consumer until a deadline. When the lease expires or the consumer returns the
+ * message (nack), it becomes due, and is redelivered before any new message. Two consumers of a group never hold the
+ * same message at the same time.
  *
- * Leases are not durable: kl_progress_encode has what was acknowledged and how often the others were delivered in vain,
- * and what comes out of kl_progress_decode hands out everything else again. So each message is delivered at least once.
- * A consumer that works on one meanwhile keeps it if it renews or acknowledges it before somebody else gets it.
+ * Leases are not durable. kl_progress_encode stores only the acknowledgments and the number of failed deliveries, and
+ * after kl_progress_decode all other messages are delivered again. Delivery is therefore at least once. A consumer that
+ * is still processing a message keeps it by renewing or acknowledging it before another consumer receives it.
  *
- * Pure state without lock, clock and disk: the caller gives the time, of a clock that never steps. One thread at a
- * time. */
+ * This is a pure data structure without locks, clocks or I/O. The caller passes in times from a monotonic clock. Not
+ * thread-safe. */
 #ifndef KL_TOPIC_PROGRESS_H
 #define KL_TOPIC_PROGRESS_H
 
 #include "base/base.h"
 
-#define KL_PROGRESS_WINDOW_MAX 65536 /* offsets between floor and next: past that, only what is due is handed out */
-#define KL_PROGRESS_RUNS_MAX 4096    /* stretches of single acknowledgements above floor that may begin */
+/* maximum distance from floor to next; at this limit, only due messages are delivered */
+#define KL_PROGRESS_WINDOW_MAX 65536
+#define KL_PROGRESS_RUNS_MAX 4096 /* maximum number of separate ranges of acknowledged messages above floor */
 
-#define KL_PROGRESS_REASON_BYTES 256 /* of what a consumer says when it gives a message back, with its end */
-#define KL_PROGRESS_REASONS_MAX 256  /* messages of which that is kept, besides the one at floor */
+#define KL_PROGRESS_REASON_BYTES 256 /* maximum size of the reason for a nack, including the terminating NUL */
+#define KL_PROGRESS_REASONS_MAX 256 /* maximum number of messages with a stored reason, not counting the one at floor */
 
 struct kl_progress_slot;
 struct kl_progress {
-    uint64_t floor;                 /* every message below it is acknowledged */
-    uint64_t next;                  /* the first that was never handed out */
-    struct kl_progress_slot *slots; /* of floor .. next, a ring */
+    uint64_t floor;                 /* every message below this offset is acknowledged */
+    uint64_t next;                  /* first offset that has never been delivered */
+    struct kl_progress_slot *slots; /* ring buffer with one slot for each offset from floor to next */
     size_t cap, head;
-    int64_t first_due;  /* no lease ends before */
-    uint32_t runs;      /* stretches of acknowledged slots */
-    uint32_t reasons;   /* slots that have one */
-    uint64_t forgotten; /* the caller's: messages below may have been handed out, and the record does not say it */
-    bool stored;        /* the caller's: what it was decoded from, or began as, is on disk */
-    bool damaged;       /* the caller's: it could not be decoded */
+    int64_t first_due;  /* lower bound on the time at which the next message becomes due */
+    uint32_t runs;      /* number of ranges of consecutive acknowledged slots */
+    uint32_t reasons;   /* number of slots that have a reason */
+    uint64_t forgotten; /* set by the caller: offsets below this may have been delivered before the record was loaded */
+    bool stored;        /* set by the caller: the group has a record on disk */
+    bool damaged;       /* set by the caller: the stored record could not be decoded */
 };
+/* Initializes the progress of a group whose first message to deliver is at offset `floor`. */
 void kl_progress_init(struct kl_progress *p, uint64_t floor);
+/* Frees all slots, leaving an empty progress at the current floor. */
 void kl_progress_deinit(struct kl_progress *p);
 
 struct kl_lease {
     uint64_t offset;
-    uint32_t deliveries; /* 1: for the first time */
+    uint32_t deliveries; /* number of deliveries, including this one */
 };
-/* Hands out up to max messages below `end`: due ones first, each in ascending order. now, until: nanoseconds. Returns
- * how many. */
+/* Leases up to `max` messages below `end` to a consumer: first the due ones, then new ones, each in ascending order.
+ * `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
 size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max);
-/* Takes those that are due and were handed out so often already, for whom it is that gives them up. */
+/* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
+ * dead-letter them. Returns the count. */
 size_t kl_progress_take_given_up(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max);
+/* Returns true if a due message has been delivered at least `deliveries` times. */
 bool kl_progress_has_given_up(const struct kl_progress *p, uint32_t deliveries, int64_t now);
-/* Undoes the taking of one that was not shown to anybody, unless another consumer has got it since. */
+/* Undoes the lease and delivery count of a message that was never passed to the consumer, unless it has been leased
+ * again since. */
 void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease);
-/* When a consumer that found nothing should look again: a lease ends, or a message that was given back is due.
- * INT64_MAX: never. */
+/* Returns the earliest time at which a lease expires or a returned message becomes due, or INT64_MAX if there is none.
+ * A consumer that received nothing should poll again then. */
 int64_t kl_progress_next_due(struct kl_progress *p);
-/* Of the messages between floor and next. */
+/* Statistics about the messages between floor and next. */
 struct kl_progress_count {
-    uint64_t open, in_flight; /* not acknowledged; those of them that somebody holds */
-    uint32_t consumers;       /* who hold some */
+    uint64_t open, in_flight; /* number of unacknowledged messages, and how many of them are leased */
+    uint32_t consumers;       /* number of consumers that hold a lease */
 };
+/* Counts the unacknowledged messages, active leases and consumers at the time `now`. */
 struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t now);
-/* How often a message was handed out. */
+/* Returns how often a message has been delivered, or 0 if it is not between floor and next. */
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset);
-/* Messages that one consumer holds. */
+/* Returns the number of messages on which a consumer holds an active lease. */
 uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int64_t now);
 
-/* What an acknowledgement is checked against. consumer 0: whoever holds the message. KL_E_NOT_FOUND: the offset was
- * not handed out yet. KL_E_EXEC: another consumer holds it now. KL_E_TOO_LARGE: too many are acknowledged out of
- * order. KL_OK when it is acknowledged already. */
+/* Checks whether a consumer may acknowledge a message; consumer 0 matches any holder. Returns KL_E_NOT_FOUND if the
+ * offset has not been delivered, KL_E_EXEC if another consumer holds it, or KL_E_TOO_LARGE if too many messages are
+ * acknowledged out of order. An already acknowledged message is not an error. */
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err);
-/* Reserves a message for the one commit that acknowledges it; nobody else gets it meanwhile. KL_E_EXEC: it is
- * acknowledged, or another commit has it. */
+/* Reserves a message for the one commit that acknowledges it, and suspends its redelivery. Returns KL_E_EXEC if it is
+ * already acknowledged or claimed. */
 enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_err *err);
-bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset); /* false: it is acknowledged */
-/* Acknowledges the messages up to and with `upto` that this consumer got last. What others hold or held stays: they may
- * have failed. Returns how many. */
+/* Releases a claim. Returns false if the message is acknowledged or was not claimed. */
+bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
+/* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
+ * consumers are not affected, because their processing may have failed. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto);
-/* Acknowledges one that was handed out, perhaps before the record was read anew: those before it are due then.
- * False: it was acknowledged already. */
+/* Acknowledges one delivered message. If it was delivered before the record was reloaded, the untracked messages before
+ * it become due. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);
-/* Lengthens the lease of a message that the consumer holds, or held when the record was read anew. False: it does not
- * hold it any more. */
+/* Extends the lease of a message that the consumer holds, or held before the record was reloaded. Returns false if the
+ * consumer no longer holds it. */
 bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t until);
-/* Moves the end of a lease. */
+/* Extends a message's lease to at least `until`, regardless of its holder. */
 void kl_progress_extend(struct kl_progress *p, uint64_t offset, int64_t until);
-/* Keeps why it is given back, until it is acknowledged or something else is said: for who looks after a group that is
- * stuck there, and for the dead letter. */
+/* Stores the reason for a nack until the message is acknowledged or gets a new reason. The reason helps operators
+ * diagnose a stuck group, and is included in the dead letter. */
 void kl_progress_blame(struct kl_progress *p, uint64_t offset, struct kl_slice reason);
-const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset); /* "": nobody has said */
-/* Gives one back that was handed out; it is due at the given time. No effect on one that is acknowledged. */
+/* Returns the stored reason for a message's last nack, or "" if there is none. */
+const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset);
+/* Releases the lease of a delivered message, and makes it due at the given time. Has no effect on an acknowledged
+ * message. */
 void kl_progress_give_back(struct kl_progress *p, uint64_t offset, int64_t due);
-/* The same, at once, if this consumer still holds it from its nth delivery. */
+/* Makes a message due immediately if the consumer still holds it from delivery number `deliveries`. Returns true if
+ * so. */
 bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries);
-/* The same for everything that a consumer holds, at once. Returns how many messages. */
+/* Makes all messages that a consumer holds due immediately. Returns the count. */
 size_t kl_progress_release(struct kl_progress *p, uint64_t consumer);
 
-/* Goes on from another offset, also an earlier one: every lease ends. */
+/* Moves the group to another offset, which may be an earlier one, and discards all leases. */
 void kl_progress_seek(struct kl_progress *p, uint64_t offset);
-/* Messages below `first` are gone from the log. */
+/* Skips the messages below `first`, which have been removed from the log. */
 void kl_progress_trim(struct kl_progress *p, uint64_t first);
 
-/* floor varint | n varint | n times: messages to the next stretch varint, its length varint
- * | n varint | n times: the same two of a stretch that was delivered in vain, how often varint
- * The second list is left out when it is empty. A delivery under way was not in vain yet. */
+/* Appends the durable state to `out`. All numbers are varints:
+ *
+ *     floor | n | n acknowledged ranges: gap after the previous range, length
+ *           | n | n ranges with failed deliveries: gap, length, number of failures
+ *
+ * The second list is omitted if it is empty. A delivery that is still in progress does not count as a failure. */
 void kl_progress_encode(const struct kl_progress *p, struct kl_buf *out);
+/* Initializes `p` from the output of kl_progress_encode. Returns KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, struct kl_err *err);
-/* Messages that are not due, for another server. Any number of times: offset varint | how many varint | consumer u64 |
- * deliveries varint | nanoseconds from `now` until they are due, varint. Returns when the last one is. */
+/* Appends the messages that are not due yet, for replication to another node. Returns the time at which the last of
+ * them becomes due. Each range is encoded as:
+ *
+ *     offset varint | count varint | consumer u64 | deliveries varint | nanoseconds from `now` until due, varint */
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out);
-/* Onto what kl_progress_decode has made. Leases that make no sense there are left out. */
+/* Applies leases that were encoded at the time `then` to the result of kl_progress_decode. Leases outside the range of
+ * delivered messages are ignored. */
 void kl_progress_lay_leases(struct kl_progress *p, struct kl_slice leases, int64_t then);
 
 #endif

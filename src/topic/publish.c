@@ -1,26 +1,27 @@
-/* What a commit writes to topics.
+/* Writes the messages and topic operations of a commit.
  *
- * The sources of all topics are compiled once a catalog version, sorted by table, so that a table without one costs its
- * writers a binary search. Offsets are given at the commit, under a lock that is held until it is done: so they follow
- * the commits of all writers, and a commit that fails leaves no gap.
+ * The sources of all topics are compiled once per catalog version and sorted by table, so a table without sources costs
+ * only a binary search. Offsets are assigned during the commit, under a lock that is held until it finishes. They
+ * therefore follow the commit order across all writers, and a failed commit leaves no gap.
  *
- * The conditions of sources are evaluated by the statement that changes a row, within its budget of steps, and so in
- * the query pool if they take long. The commit evaluates only those that have no verdict: conditions that were added in
- * the meantime, and those of STREAM rows that expire or are evicted. */
+ * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
+ * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the
+ * statement ran, and those for STREAM rows that expire or are evicted. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
 
-/* A source, ready to be asked. */
+/* A compiled topic source. */
 struct route {
-    struct kl_topic *topic; /* counted */
-    struct kl_table *table; /* counted */
+    struct kl_topic *topic; /* holds a reference */
+    struct kl_table *table; /* holds a reference */
     const struct kl_topic_source *source;
-    struct kl_topic__condition *filter; /* counted; NULL: every row passes */
-    uint64_t hash;                      /* of the condition and the table version that it is bound to */
+    struct kl_topic__condition *filter; /* holds a reference; NULL if every row passes */
+    uint64_t hash;                      /* hash of the condition text and the table version that it is bound to */
 };
-/* The results of conditions for one row. Equal hashes mean equal results, whichever catalog they were compiled from. */
+/* A list of cached condition results for one row. Conditions with equal hashes have equal results, even if they were
+ * compiled from different catalog versions. */
 struct kl_verdicts {
     const struct kl_verdicts *next;
     uint64_t hash;
@@ -28,17 +29,17 @@ struct kl_verdicts {
 };
 struct kl_publisher {
     struct kl_topics *ts;
-    struct route *routes; /* by table id */
+    struct route *routes; /* sorted by table id */
     size_t n_routes, cap_routes;
-    struct kl_map loaded;    /* id and version of the tables of kl_publisher_load */
-    struct kl_topic_op *ops; /* their texts are in `texts` */
+    struct kl_map loaded;    /* set of (table id, version) pairs that kl_publisher_load has compiled */
+    struct kl_topic_op *ops; /* queued operations; their strings are allocated in `texts` */
     size_t n_ops, cap_ops;
     struct kl_arena texts;
-    struct kl_arena row;              /* of one row's values */
-    struct kl_topic__state **touched; /* by the commit under way */
+    struct kl_arena row;              /* scratch memory for the values of one row */
+    struct kl_topic__state **touched; /* topics that the current commit modifies */
     size_t n_touched, cap_touched;
     struct kl_buf record, key;
-    uint32_t spread; /* where the next message without a key goes */
+    uint32_t spread; /* round-robin counter that selects the partition for messages without a key */
     bool publishing;
 };
 
@@ -91,7 +92,7 @@ static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct 
             const struct kl_topic_source *s = &t->sources[k];
             struct kl_table *table = kl_cat_table_by_id(cat, s->table_id);
             if (table == NULL || (only != NULL && table != only)) {
-                continue; /* dropped, or not wanted */
+                continue; /* the table was dropped, or is not the requested one */
             }
             struct route r = {.topic = t, .table = table, .source = s};
             struct kl_err err;
@@ -130,7 +131,7 @@ void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct 
     }
 }
 
-/* The first route of the table, or of a later one. */
+/* Returns the index of the first route whose table id is at least `table_id`. */
 static size_t find_routes(const struct kl_publisher *p, uint32_t table_id) {
     size_t lo = 0, hi = p->n_routes;
     while (lo < hi) {
@@ -174,7 +175,8 @@ static bool evaluate(struct kl_publisher *p, const struct route *r, const struct
     return rc != KL_OK || kl_expr_test_row(r->filter->expr, &ev, &chosen, &err) != KL_OK || chosen;
 }
 
-/* A STREAM row that replaces an older one of the same key counts as inserted. */
+/* Returns the operation that sources see for a change. A STREAM row that replaces an older row with the same key counts
+ * as an insert. */
 static enum kl_change_op op_of(const struct kl_change *c) {
     return c->table->type == KL_TABLE_STREAM && c->op == KL_CHANGE_UPDATE ? KL_CHANGE_INSERT : c->op;
 }
@@ -212,12 +214,13 @@ static bool passes(struct kl_publisher *p, const struct route *r, const struct k
     return evaluate(p, r, c, &steps);
 }
 
-/* For good: the same text is in the same partition after a restart too. */
+/* Hashes a key to a partition. The mapping must never change, so that a key stays in its partition across restarts. */
 static uint32_t partition_of(const struct kl_topic *t, struct kl_slice text) {
     return (uint32_t)(XXH3_64bits(text.ptr, text.len) % t->options.partitions);
 }
 
-/* All of one user, and all of one key, go to one partition and so stay in order. */
+/* Chooses the partition for a row by its user, or else by its primary key, so that the messages of one user or key stay
+ * in order. */
 static uint32_t choose_partition(struct kl_publisher *p, const struct kl_topic *t, const struct kl_change *c) {
     if (t->options.partitions == 1 || (c->user.len == 0 && c->table->n_pk == 0)) {
         return 0;
@@ -240,6 +243,8 @@ static uint32_t choose_partition(struct kl_publisher *p, const struct kl_topic *
     return partition_of(t, by);
 }
 
+/* Returns a topic's state and registers it with the current commit. The first call of a commit acquires
+ * publish_lock. */
 static enum kl_rc touch(
     struct kl_publisher *p, const struct kl_topic *t, struct kl_topic__state **ret, struct kl_err *err) {
     if (!p->publishing) {
@@ -274,6 +279,7 @@ static void append(struct kl_publisher *p, struct kl_topic__state *s, uint32_t p
     l->bytes += p->record.len;
 }
 
+/* Adds the message for one changed row and one route to the batch, along with the table's schema if needed. */
 static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, const struct kl_change *c, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     struct kl_topic__state *s;
@@ -291,6 +297,8 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
     return KL_OK;
 }
 
+/* Adds a published message or standing query change to the batch, and stores its partition and offset in the
+ * operation. */
 static void publish_text(
     struct kl_publisher *p, struct kl_topic__state *s, struct kl_topic_op *op, int64_t now_ms, struct kl_batch *batch) {
     bool is_result = op->kind == KL_TOPIC_RESULT;
@@ -314,6 +322,7 @@ static void publish_text(
     }
 }
 
+/* Publishes each changed row to all routes whose operation and condition match it. */
 static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *changes, size_t n, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
@@ -331,6 +340,7 @@ static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *c
     return KL_OK;
 }
 
+/* Adds the queued operation at index i to the batch. */
 static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, size_t i, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     struct kl_topic_op *op = &p->ops[i];
@@ -369,8 +379,8 @@ enum kl_rc kl_publish(
     return KL_OK;
 }
 
-/* A commit that failed: its offsets are free again. What groups had acknowledged in it is read anew, and the schemas
- * that it would have brought along are written again. */
+/* Rolls back a topic's state after a failed commit, freeing its offsets. Groups are reloaded to undo their
+ * acknowledgments, and the schemas that the commit contained will be written again. */
 static void take_back(struct kl_topic__state *s) {
     for (uint32_t i = 0; i < s->n_logs; i++) {
         s->logs[i].first = s->logs[i].begin;
@@ -381,7 +391,7 @@ static void take_back(struct kl_topic__state *s) {
     kl_topic__forget_schemas(s);
 }
 
-/* Returns how many are new. */
+/* Makes a commit's messages visible to readers and wakes the waiters. Returns the number of new messages. */
 static uint64_t show_messages(struct kl_topic__state *s) {
     uint64_t all = 0;
     for (uint32_t i = 0; i < s->n_logs; i++) {
@@ -417,7 +427,7 @@ void kl_publish_end(struct kl_publisher *p, bool committed) {
     kl_publisher_cut(p, 0);
 }
 
-/* ---- what a commit does beside its rows ---- */
+/* ---- queued operations ---- */
 
 enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *given, struct kl_err *err) {
     struct kl_topic_op op = *given;

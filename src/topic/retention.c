@@ -1,13 +1,13 @@
-/* Messages that go: by age and size, by CLEAR TOPIC, and with their topic.
+/* Removes messages: by age and size limits, by CLEAR TOPIC, and when their topic is dropped.
  *
- * A message's record says when it was written and how many bytes lay before it, so the first one that may stay is found
- * by halving. What goes is a range: first the log's record says where it begins now, then the range is deleted; a crash
- * in between leaves messages that nobody can reach and that the next removal takes along. */
+ * Each message stores its timestamp and the total size of all earlier messages, so a binary search finds the first one
+ * to keep. Removal has two steps: the partition's log record is updated with the new first offset, and then the key
+ * range is deleted. A crash in between leaves unreachable messages, which the next removal deletes. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
 
-/* ---- what may stay ---- */
+/* ---- finding the messages to keep ---- */
 
 enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t partition, uint64_t offset,
     struct kl_topic__head *ret, struct kl_err *err) {
@@ -21,12 +21,13 @@ enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t pa
     return rc == KL_OK ? KL_OK : kl_fail(err, rc, "message %llu is damaged", (unsigned long long)offset);
 }
 
-/* Which messages are wanted: all from the first one on that fits. */
+/* Lower bounds for a search. The result is the first message that satisfies both. */
 struct wanted {
     int64_t since_ms;
-    uint64_t bytes_before; /* of the log: the message begins there or behind it */
+    uint64_t bytes_before; /* minimum byte position of the message in the log */
 };
 
+/* Finds by binary search the first offset that satisfies `bounds`, or the partition's end if none does. */
 static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uint32_t partition,
     const struct kl_topic_position *at, struct wanted wanted, uint64_t *ret, struct kl_err *err) {
     uint64_t lo = at->begin, hi = at->end;
@@ -38,9 +39,9 @@ static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uin
             return rc;
         }
         bool fits = rc == KL_OK && h.timestamp_ms >= wanted.since_ms && h.at >= wanted.bytes_before;
-        if (fits || rc == KL_E_CORRUPT) { /* rather too many than one that is wanted too few */
+        if (fits || rc == KL_E_CORRUPT) { /* treat a corrupt message as a match, since keeping too much is safer */
             hi = mid;
-        } else { /* too old, or removed while we look: then all before it are too */
+        } else { /* too old or concurrently removed, and so are all earlier messages */
             lo = mid + 1;
         }
     }
@@ -94,7 +95,7 @@ static struct wanted what_may_stay(const struct kl_topic_options *o, uint64_t by
     return w;
 }
 
-/* ---- removing ---- */
+/* ---- removing messages ---- */
 
 static enum kl_rc delete_range(
     struct kl_topics *ts, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
@@ -129,9 +130,9 @@ static enum kl_rc sweep_topic(struct kl_topics *ts, struct kl_topic *t, int64_t 
     return KL_OK;
 }
 
-/* ---- topics that were dropped ---- */
+/* ---- dropped topics ---- */
 
-/* The first topic with an id above `after` that has keys behind the prefix; 0: none. */
+/* Finds the lowest topic id above `after` that has keys under the prefix. Sets *ret to 0 if there is none. */
 static enum kl_rc next_topic(
     struct kl_topics *ts, enum kl_cf cf, struct kl_slice prefix, uint32_t after, uint32_t *ret, struct kl_err *err) {
     struct kl_buf key = {0};
@@ -160,7 +161,8 @@ static enum kl_rc delete_topic(
     return rc;
 }
 
-/* A topic is in the catalog before its first message is written: so the catalog is asked after the key was seen. */
+/* Returns true if the topic is not in the current catalog. Call this after seeing one of its keys: a topic enters the
+ * catalog before its first message is written, so a new topic is never mistaken for a dropped one. */
 static bool is_dropped(struct kl_catalog *catalog, uint32_t topic) {
     struct kl_cat *cat = kl_catalog_acquire(catalog);
     bool dropped = kl_cat_topic_by_id(cat, topic) == NULL;
@@ -196,7 +198,7 @@ enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_topics(cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         rc = sweep_topic(ts, t, now_ms, err);
-        if (rc == KL_E_CORRUPT) { /* the others still lose what is old */
+        if (rc == KL_E_CORRUPT) { /* continue with the other topics */
             kl_log_error("topic", "old messages of topic %.*s cannot be found: %s", KL_FMT(t->qualified), err->msg);
             rc = KL_OK;
         }
@@ -205,11 +207,11 @@ enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int
     return rc == KL_OK ? sweep_all_dropped(ts, catalog, err) : rc;
 }
 
-/* ---- users who are erased ---- */
+/* ---- erasure of users ---- */
 
-#define ERASE_MAX 1000 /* messages in one commit */
+#define ERASE_MAX 1000 /* maximum number of messages replaced in one commit */
 
-/* Their records without what they tell, for one commit. */
+/* A batch of operations that replace a user's messages with empty placeholders in one commit. */
 struct erasure {
     struct kl_topics *ts;
     struct kl_slice user;
@@ -218,6 +220,7 @@ struct erasure {
     struct kl_arena texts;
 };
 
+/* Queues a placeholder for the record if it is a message of the user being erased. */
 static enum kl_rc add_erased(
     struct erasure *e, struct kl_topic *t, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct kl_topic__head head;

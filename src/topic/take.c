@@ -1,14 +1,14 @@
-/* Handing out messages: leased to a consumer of a group, or only shown.
+/* Delivers messages, either leased to a consumer in a group or read without a group.
  *
- * What a consumer gets is chosen under the lock, and read after it. Messages that follow each other cost one step of an
- * iterator each. */
+ * Messages are selected under state_lock and read after it is released. Consecutive messages cost one iterator step
+ * each. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
 
-#define SKIPPED_MAX 100000 /* messages of erased users that one look passes over */
+#define SKIPPED_MAX 100000 /* maximum number of erased messages that one read without a group skips */
 
-/* A message that was chosen, before it is read. */
+/* A message that has been selected but not yet read. */
 struct handed {
     uint32_t partition;
     struct kl_lease lease;
@@ -19,11 +19,11 @@ struct handed {
 struct reader {
     struct kl_topics *ts;
     struct kl_topic__state *s;
-    struct kl_iter *it; /* over the topic's messages */
+    struct kl_iter *it; /* iterator over the topic's messages */
     bool placed;
-    struct kl_table *table; /* counted; of the last row, or NULL */
-    struct kl_arena arena;  /* of one message */
-    struct kl_buf text;     /* the same */
+    struct kl_table *table; /* reference to the schema of the last row, or NULL */
+    struct kl_arena arena;  /* scratch memory for one message */
+    struct kl_buf text;     /* rendered key and payload of one message */
 };
 
 static void reader_init(struct reader *r, struct kl_topics *ts, struct kl_topic__state *s) {
@@ -42,7 +42,8 @@ static void reader_deinit(struct reader *r) {
     kl_buf_deinit(&r->text);
 }
 
-/* KL_E_NOT_FOUND: it is gone. The record lives until the next call. */
+/* Finds a message's record, which stays valid until the next call. Returns KL_E_NOT_FOUND if the message has been
+ * removed. */
 static enum kl_rc find_message(
     struct reader *r, uint32_t partition, uint64_t offset, struct kl_slice *ret, struct kl_err *err) {
     struct kl_topic__key key;
@@ -63,7 +64,7 @@ static enum kl_rc find_message(
     return KL_OK;
 }
 
-/* The table as it was when the row was written: mostly the one of the message before. */
+/* Sets r->table to the schema with which a row was written. This is usually the schema of the previous message. */
 static enum kl_rc find_schema(struct reader *r, uint32_t id, uint32_t version, struct kl_err *err) {
     if (r->table != NULL && r->table->id == id && r->table->version == version) {
         return KL_OK;
@@ -91,7 +92,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
     return kl_topic__decode(&head, rest, r->table, &r->arena, &r->text, m, err);
 }
 
-/* The group must get past a message that nobody can read. */
+/* Logs an unreadable message and marks it as exhausted, so that it does not block the group. */
 static void leave_out(const struct kl_consume *c, enum kl_rc rc, const struct kl_err *why, struct kl_message *m) {
     kl_log_error("topic", "message %llu of topic %.*s, partition %u is left out: %s", (unsigned long long)m->offset,
         KL_FMT(c->topic->qualified), m->partition, why->msg);
@@ -100,7 +101,7 @@ static void leave_out(const struct kl_consume *c, enum kl_rc rc, const struct kl
     m->exhausted = true;
 }
 
-/* What a consumer said that gave it back. */
+/* Returns a copy of the reason from the message's last nack, or NULL if there is none. */
 static const char *find_reason(struct reader *r, const struct kl_consume *c, const struct kl_message *m) {
     pthread_mutex_lock(&r->ts->state_lock);
     const struct kl_progress *p = kl_topic__known_group(r->s, m->partition, c->group);
@@ -110,10 +111,11 @@ static const char *find_reason(struct reader *r, const struct kl_consume *c, con
     return copy;
 }
 
-/* At most: its key becomes JSON. */
+/* Returns an upper bound on a message's size in a response, allowing for JSON escapes in the key. */
 static size_t size_of(const struct kl_message *m) { return m->payload.len + 6 * m->key.len; }
 
-/* Reads what was chosen, and shows it. ret_n: how many of them are dealt with. */
+/* Reads the selected messages and passes them to `visit`, until the size limit is reached. Sets *ret_n to the number
+ * processed. */
 static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
     const struct handed *handed, size_t n, kl_visit_message *visit, void *ctx, size_t *ret_n, struct kl_err *err) {
     struct reader r;
@@ -129,7 +131,7 @@ static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s,
         struct kl_slice record;
         rc = find_message(&r, m.partition, m.offset, &record, err);
         if (rc == KL_E_NOT_FOUND) {
-            rc = KL_OK; /* retention has just removed it */
+            rc = KL_OK; /* retention has just removed the message */
             continue;
         }
         rc = rc == KL_OK ? decode_message(&r, record, &m, err) : rc;
@@ -140,7 +142,7 @@ static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s,
             m.reason = find_reason(&r, c, &m);
         }
         if (bytes > 0 && bytes + size_of(&m) > KL_PAYLOAD_MAX) {
-            break; /* the next answer has room for it */
+            break; /* leave the message for the next response */
         }
         rc = rc == KL_OK ? visit(ctx, &m, err) : rc;
         bytes += size_of(&m);
@@ -150,9 +152,9 @@ static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s,
     return rc;
 }
 
-/* ---- to a group ---- */
+/* ---- consuming with a group ---- */
 
-/* How many messages the consumer may get. */
+/* Returns how many messages the consumer may receive, given its limit and the leases that it already holds. */
 static size_t find_credit(const struct kl_topic__state *s, const struct kl_consume *c, int64_t now) {
     uint64_t held = 0;
     for (uint32_t i = 0; c->max_held > 0 && i < s->n_logs; i++) {
@@ -162,7 +164,8 @@ static size_t find_credit(const struct kl_topic__state *s, const struct kl_consu
     return c->max_held == 0 ? c->limit : KL_MIN(c->limit, c->max_held - KL_MIN(held, c->max_held));
 }
 
-/* After an error *ret_n messages are leased too. */
+/* Leases messages from the requested partitions. Even after an error, *ret_n messages are leased. Requires
+ * state_lock. */
 static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     struct handed *ret, size_t *ret_n, struct kl_err *err) {
     int64_t now = kl_clock_mono_ns(), until = now + c->topic->options.visibility_seconds * 1000000000ll;
@@ -171,8 +174,9 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
     struct kl_lease leases[KL_CONSUME_MAX];
     size_t n = 0, limit = find_credit(s, c, now);
     c->full = limit == 0;
-    c->look_again_ns = c->full ? until : INT64_MAX; /* by then, what it holds is due */
-    for (uint32_t i = 0; i < n_logs; i++) {         /* a group begins in all of them at once */
+    c->look_again_ns = c->full ? until : INT64_MAX; /* the consumer's current leases expire by then */
+    for (uint32_t i = 0; i < n_logs; i++) {
+        /* visit every partition, so that a new group is created in all of them at once */
         uint32_t partition = (first + i) % s->n_logs;
         struct kl_progress *p;
         KL_TRY(kl_topic__find_or_begin(ts, s, partition, c, &p, err));
@@ -191,7 +195,7 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
             c->next_partition = partition;
             c->next_offset = got > 0 ? leases[got - 1].offset + 1 : p->next;
         }
-        if (n == 0 && !c->full) { /* else nobody asks */
+        if (n == 0 && !c->full) { /* the due time is needed only if nothing is delivered */
             c->look_again_ns = KL_MIN(c->look_again_ns, kl_progress_next_due(p));
         }
     }
@@ -219,7 +223,7 @@ size_t kl_topic_find_given_up(
     size_t n = 0;
     pthread_mutex_lock(&ts->state_lock);
     bool known = kl_topic__state_get(ts, t->id, t->options.partitions, &s, &err) == KL_OK &&
-                 kl_topic__read_groups(ts, s, &err) == KL_OK; /* else another time */
+                 kl_topic__read_groups(ts, s, &err) == KL_OK; /* on failure, a later call retries */
     for (size_t it = 0; known && n < max && (e = kl_map_next(&s->groups, &it));) {
         if (kl_progress_has_given_up(e->value, t->options.max_deliveries, now)) {
             kl_topic__read_group_id(kl_slice(e->key, e->key_len), &ret[n].partition, &ret[n].name);
@@ -231,7 +235,7 @@ size_t kl_topic_find_given_up(
     return n;
 }
 
-/* Messages that nobody got to see, as if they had not been handed out. */
+/* Undoes the leases of messages that were never passed to the consumer, as if they had not been delivered. */
 static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
     const struct handed *handed, size_t n) {
     struct kl_err err;
@@ -252,7 +256,7 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
     pthread_mutex_unlock(&ts->state_lock);
 }
 
-/* A group whose beginning is not on disk has not begun. */
+/* Removes a new group from memory in the partitions where its start position was not persisted. */
 static void forget_beginning(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c) {
     pthread_mutex_lock(&ts->state_lock);
     for (uint32_t i = 0; i < s->n_logs; i++) {
@@ -265,6 +269,8 @@ static void forget_beginning(struct kl_topics *ts, struct kl_topic__state *s, co
     pthread_mutex_unlock(&ts->state_lock);
 }
 
+/* Leases messages, passes them to `visit` and runs c->commit. Undoes the leases of messages that were not delivered, or
+ * all of them after an error. */
 static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct handed handed[KL_CONSUME_MAX];
@@ -293,19 +299,19 @@ static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s
     return rc;
 }
 
-/* ---- to who only looks ---- */
+/* ---- reading without a group ---- */
 
-/* What may still be shown of a partition. */
+/* The range of offsets that remain to be read in one partition. */
 struct span {
     uint64_t from, to;
-    int64_t at_ms; /* when its next message was written */
-    bool read;     /* at_ms is known */
+    int64_t at_ms; /* timestamp of the partition's next message */
+    bool read;     /* at_ms is valid */
 };
 struct look {
     struct kl_topics *ts;
     struct kl_topic__state *s;
     struct span *spans;
-    uint32_t first, n; /* partitions */
+    uint32_t first, n; /* first partition, and number of partitions */
     bool backward;
     size_t skipped;
 };
@@ -324,7 +330,7 @@ static enum kl_rc begin_spans(struct look *l, const struct kl_consume *c, struct
     return KL_OK;
 }
 
-/* Finds out when the next message of a partition was written, and passes over those of erased users. */
+/* Reads the timestamp of a partition's next message, skipping erased and unreadable messages. */
 static enum kl_rc read_ahead(struct look *l, uint32_t i, struct kl_err *err) {
     struct span *s = &l->spans[i];
     while (!s->read && s->from < s->to) {
@@ -347,7 +353,7 @@ static enum kl_rc read_ahead(struct look *l, uint32_t i, struct kl_err *err) {
     return KL_OK;
 }
 
-/* The partition whose message is next in time; -1: there is none. */
+/* Returns the index of the span whose message is next in timestamp order, or -1 if all spans are exhausted. */
 static int choose_span(const struct look *l) {
     int best = -1;
     for (uint32_t i = 0; i < l->n; i++) {
@@ -359,6 +365,8 @@ static int choose_span(const struct look *l) {
     return best;
 }
 
+/* Selects up to c->limit messages by merging the partitions on their timestamps. The result is oldest first, even for a
+ * backward scan. */
 static enum kl_rc choose_messages(
     struct look *l, const struct kl_consume *c, struct handed *ret, size_t *ret_n, struct kl_err *err) {
     size_t n = 0;
@@ -381,6 +389,7 @@ static enum kl_rc choose_messages(
     return KL_OK;
 }
 
+/* Reads messages without a group or leases, passes them to `visit`, and sets the output fields of `c`. */
 static enum kl_rc look(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, kl_visit_message *visit,
     void *ctx, struct kl_err *err) {
     struct handed handed[KL_CONSUME_MAX];
@@ -401,7 +410,7 @@ static enum kl_rc look(struct kl_topics *ts, struct kl_topic__state *s, struct k
     return rc;
 }
 
-/* ---- both ---- */
+/* ---- entry point ---- */
 
 enum kl_rc kl_topic_take(
     struct kl_topics *ts, struct kl_consume *c, kl_visit_message *visit, void *ctx, struct kl_err *err) {

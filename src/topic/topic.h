@@ -1,16 +1,17 @@
-/* Topics: logs of messages, written in the commit of the rows that they tell of, and consumer groups that read them.
+/* Topics are message logs that are written in the same commit as the row changes they describe, and are read by
+ * consumer groups.
  *
- * A partition of a topic is a log with the offsets 0, 1, 2 ... in the order of commits, without a gap. A message of a
- * row has the row's bytes as they are stored; JSON is written for who reads (message.c). A group's progress in a
- * partition is acknowledged offsets, which are durable, and leases, which are not (progress.h).
+ * Each partition of a topic is a log with consecutive offsets 0, 1, 2 ... in commit order. A message for a row contains
+ * the row in its stored format, and is converted to JSON when it is read (message.c). A group's progress in a partition
+ * consists of acknowledged offsets, which are durable, and leases, which are not (progress.h).
  *
- *     writer     a commit's changes -> kl_publish: sources and filters choose, messages go into the commit's batch
- *                the commit         -> kl_publish_end: readers see the new end, whoever waits is woken
- *     consumer   kl_topic_take leases messages and reads them; acknowledging is part of a commit too
+ *     writer     before a commit, kl_publish applies sources and filters, and adds messages to the commit's batch
+ *                after the commit, kl_publish_end makes the messages visible and wakes waiting consumers
+ *     consumer   kl_topic_take leases and reads messages; acknowledgments are part of a commit too
  *
- * Threads: a kl_publisher belongs to a writer, everything else may be used from any thread. Nothing here waits for
- * anything but the store. Locks: publishing, then state; the first is held over a commit, so that offsets follow the
- * commits of all writers. */
+ * A kl_publisher belongs to one writer thread; everything else may be used from any thread. Functions block only on the
+ * store. The lock order is publish_lock, then state_lock. publish_lock is held for the duration of a commit, so that
+ * offsets follow the commit order across all writers. */
 #ifndef KL_TOPIC_H
 #define KL_TOPIC_H
 
@@ -18,236 +19,271 @@
 #include "topic/progress.h"
 
 #define KL_GROUP_NAME_MAX 128
-#define KL_GROUP_PLACES_MAX 100000 /* groups of a topic, each counted once a partition */
-#define KL_MESSAGE_MAX (16u << 20) /* bytes of a value that is published */
-#define KL_PAYLOAD_MAX (24u << 20) /* of the JSON of a row: as any transport writes it, it fits into one answer */
-#define KL_CONSUME_MAX 1000        /* messages of one answer */
+#define KL_GROUP_PLACES_MAX 100000 /* maximum number of (group, partition) pairs in a topic */
+#define KL_MESSAGE_MAX (16u << 20) /* maximum size of a published value, in bytes */
+/* maximum size of a row as JSON; fits into one response in every transport's encoding */
+#define KL_PAYLOAD_MAX (24u << 20)
+#define KL_CONSUME_MAX 1000 /* maximum number of messages in one response */
 #define KL_CONSUME_BYTES (8u << 20)
 
 struct kl_topics;
 struct kl_topic_op;
-/* How topics change the store by themselves: the commits are the owner's. Both block. */
+/* Callbacks through which the topic library writes to the store, because commits belong to its owner. `commit` and
+ * `delete_range` block. */
 struct kl_topic_commits {
     void *ctx;
     enum kl_rc (*commit)(void *ctx, const struct kl_topic_op *ops, size_t n, struct kl_err *err);
-    /* Removes keys that nobody can name any more. */
+    /* Deletes a range of keys that are no longer reachable. */
     enum kl_rc (*delete_range)(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err);
-    /* A record for kl_topics_follow_leases of other servers. Under a lock: it returns at once. NULL: there are none. */
+    /* Sends a lease record to the other nodes, which pass it to kl_topics_follow_leases. Called under a lock, so it
+     * must not block. NULL on a standalone server. */
     void (*tell)(void *ctx, const struct kl_buf *record);
 };
+/* Creates the topic manager. Borrows `store` and copies `commits`. */
 struct kl_topics *kl_topics_open(struct kl_store *store, const struct kl_topic_commits *commits);
-void kl_topics_close(struct kl_topics *ts); /* accepts NULL; no publisher may be left */
-/* Messages since the start: written, handed out to groups (each time), acknowledged. */
+/* Frees the topic manager. All publishers must have been freed. Accepts NULL. */
+void kl_topics_close(struct kl_topics *ts);
+/* Numbers of messages since startup that were published, delivered to groups (including redeliveries), and
+ * acknowledged. */
 struct kl_topics_counts {
     uint64_t published, consumed, acknowledged;
 };
+/* Returns the current message counters. */
 struct kl_topics_counts kl_topics_counts(const struct kl_topics *ts);
 
 /* ---- publishing ---- */
 struct kl_publisher;
+/* Creates a publisher without sources. The caller frees it with kl_publisher_free. */
 struct kl_publisher *kl_publisher_new(struct kl_topics *ts);
+/* Frees a publisher and discards its queued operations. No commit may be in progress. Accepts NULL. */
 void kl_publisher_free(struct kl_publisher *p);
-/* Compiles the sources of a catalog's topics. After each change of the catalog. */
+/* Compiles the sources of all topics in the catalog. Call this after each catalog change. */
 void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat);
-/* Whether changes of the table become messages. */
+/* Returns true if the table is a source of any topic. */
 bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id);
-/* Returns whether changes of one kind do. */
+/* Returns true if a topic has a source for this table and kind of change. */
 bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op);
 
 /* Compiles the sources of one table, unless the publisher has them already. This is for the publisher of a transaction,
  * which is never refreshed and never publishes. */
 void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *table);
-/* Evaluates the conditions of the sources of c->table, and sets c->verdicts in `arena`, so that kl_publish need not
- * evaluate them. The work is charged to `steps`, whose error is returned. */
+/* Evaluates the conditions of the sources of c->table, and caches the results in c->verdicts, allocated in `arena`, so
+ * that kl_publish need not evaluate them. The work is charged to `steps`; fails if that budget is exceeded. */
 enum kl_rc kl_publisher_test(
     struct kl_publisher *p, struct kl_change *c, struct kl_arena *arena, struct kl_steps *steps, struct kl_err *err);
 
-/* What a commit does to topics beside its rows. Texts are copied. */
+/* An operation on a topic that is committed together with row changes. kl_publisher_add copies its strings. */
 struct kl_topic_op {
     enum kl_topic_op_kind {
-        KL_TOPIC_PUBLISH,  /* key, value */
-        KL_TOPIC_ACK,      /* one message: group, partition, offset */
-        KL_TOPIC_ACK_UPTO, /* those up to it that this consumer got last: consumer, group, partition, offset */
-        KL_TOPIC_KEEP,     /* makes the position of a group durable, and how often it failed: group, partition */
-        KL_TOPIC_SEEK,     /* the group goes on at the offset: group, partition */
-        KL_TOPIC_FORGET,   /* the group is gone: group, partition */
-        KL_TOPIC_TRIM,     /* the partition begins at the offset, or at its end when that is further on */
-        KL_TOPIC_REPLACE,  /* another record for a message: partition, offset, value */
-        KL_TOPIC_RESULT    /* a row of a standing query has entered, changed or left: change, key, value, types */
+        KL_TOPIC_PUBLISH, /* publishes a message; uses key and value */
+        KL_TOPIC_ACK,     /* acknowledges one message; uses group, partition and offset */
+        /* acknowledges a consumer's messages up to an offset; uses consumer, group, partition and offset */
+        KL_TOPIC_ACK_UPTO,
+        KL_TOPIC_KEEP,    /* persists a group's position and failure counts; uses group and partition */
+        KL_TOPIC_SEEK,    /* moves a group to an offset; uses group, partition and offset */
+        KL_TOPIC_FORGET,  /* deletes a group; uses group and partition */
+        KL_TOPIC_TRIM,    /* removes the messages of a partition below the offset, which is capped at its end */
+        KL_TOPIC_REPLACE, /* overwrites a message's record; uses partition, offset and value */
+        KL_TOPIC_RESULT   /* publishes a change in a standing query's result; uses change, key, value and types */
     } kind;
     enum kl_change_op change;
-    struct kl_slice types;      /* as in struct kl_message */
-    struct kl_topic *topic;     /* counted while it is kept */
-    struct kl_slice key, value; /* key.ptr NULL: it has none */
-    struct kl_slice user;       /* whose data the value has; empty: nobody's */
+    struct kl_slice types;      /* column types, as in struct kl_message */
+    struct kl_topic *topic;     /* the publisher holds a reference while the operation is queued */
+    struct kl_slice key, value; /* key.ptr is NULL if the message has no key */
+    struct kl_slice user;       /* user who owns the data in the value; empty if none */
     struct kl_slice group;
     uint64_t consumer;
     uint32_t partition;
     uint64_t offset;
-    bool once;    /* KL_TOPIC_ACK: the commit fails when another one has acknowledged the message */
+    bool once;    /* for KL_TOPIC_ACK: fail the commit if another commit has acknowledged the message */
     bool claimed; /* kl_topic_claim succeeded */
-    /* Gets partition and offset of what was published, and of an acknowledgement, added to `offset`, how many messages
-     * it was for; NULL: nobody asks. */
+    /* Optional output. For a published message it receives the partition and offset. For an acknowledgment, the number
+     * of acknowledged messages is added to its `offset`. */
     struct kl_topic_op *told;
 };
-#define KL_TOPIC_ALL_PARTITIONS UINT32_MAX /* of a KL_TOPIC_ACK_UPTO, which becomes one for each */
-/* Adds a column to the JSON object of kl_message.types, if readers need its type. `out` holds nothing else. */
+/* partition of a KL_TOPIC_ACK_UPTO that is expanded to one operation per partition */
+#define KL_TOPIC_ALL_PARTITIONS UINT32_MAX
+/* Adds a column to the JSON object for kl_message.types, if readers need its type. `out` must contain only that
+ * object. */
 void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type);
-/* Kept until the next commit. The kept ones can be cut to an earlier number: a statement was rolled back. */
+/* Queues an operation for the next commit. Returns KL_E_TOO_LARGE if the queued strings exceed the limit of a
+ * commit. */
 enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *op, struct kl_err *err);
+/* Returns the number of queued operations. */
 size_t kl_publisher_count(const struct kl_publisher *p);
-size_t kl_publisher_bytes(const struct kl_publisher *p); /* of their texts */
+/* Returns the memory used by the strings of the queued operations. */
+size_t kl_publisher_bytes(const struct kl_publisher *p);
+/* Discards all but the first n queued operations, for example when a statement is rolled back. */
 void kl_publisher_cut(struct kl_publisher *p, size_t n);
+/* Returns the queued operation at index i. The pointer is valid until the queue changes. */
 const struct kl_topic_op *kl_publisher_op(const struct kl_publisher *p, size_t i);
 
-/* Puts the messages of a commit into its batch. kl_publish_end must follow, also after an error, which fails the
- * commit. */
+/* Adds the messages for `changes` and the queued operations to a commit's batch. An error must fail the commit. The
+ * caller must call kl_publish_end afterward in either case. */
 enum kl_rc kl_publish(
     struct kl_publisher *p, const struct kl_change *changes, size_t n, struct kl_batch *batch, struct kl_err *err);
+/* Finishes a commit. If it succeeded, makes its messages visible and wakes waiters; otherwise rolls back the in-memory
+ * state. Clears the queued operations. */
 void kl_publish_end(struct kl_publisher *p, bool committed);
 
 /* ---- consuming ---- */
 enum kl_topic_start {
-    KL_START_LATEST, /* with what comes next */
+    KL_START_LATEST, /* start with the next message to be published */
     KL_START_EARLIEST,
     KL_START_OFFSET,
-    KL_START_TIME,  /* without a group: what was written since time_ms */
-    KL_START_NEWEST /* without a group: the last messages that there are */
+    KL_START_TIME,  /* start with the messages written at or after time_ms; only without a group */
+    KL_START_NEWEST /* return the most recent messages; only without a group */
 };
 struct kl_consume {
     struct kl_topic *topic;
-    struct kl_slice group;     /* empty: reads without a group, and leases nothing */
-    uint64_t consumer;         /* who holds what it gets; not 0 */
-    int partition;             /* -1: all; without a group in the order of time */
-    bool given_up;             /* takes only what was delivered max_deliveries times, of one partition */
-    enum kl_topic_start start; /* of a group that is new in the partition, and of who reads without one */
-    uint64_t offset;           /* KL_START_OFFSET */
-    int64_t time_ms;           /* KL_START_TIME */
-    size_t limit;              /* 1 .. KL_CONSUME_MAX */
-    size_t max_held;           /* messages that the consumer may hold, with those it gets; 0: any number */
-    size_t max_bytes;          /* nothing more is handed out behind so many; 0: KL_CONSUME_BYTES */
-    /* After the last message: makes durable what goes with the answer. When it fails, nothing was handed out. NULL */
+    struct kl_slice group; /* consumer group; if empty, messages are read without being leased */
+    uint64_t consumer;     /* id of the consumer that will hold the leases; not 0 */
+    int partition;         /* partition to read, or -1 for all; without a group, they are merged by timestamp */
+    bool given_up; /* take only messages that were delivered max_deliveries times; requires a single partition */
+    /* start position for a group that is new in the partition, or for a read without a group */
+    enum kl_topic_start start;
+    uint64_t offset;  /* start offset for KL_START_OFFSET */
+    int64_t time_ms;  /* start time for KL_START_TIME */
+    size_t limit;     /* maximum number of messages, from 1 to KL_CONSUME_MAX */
+    size_t max_held;  /* maximum number of leases that the consumer may hold, including new ones; 0 means unlimited */
+    size_t max_bytes; /* delivery stops after this many bytes; 0 means KL_CONSUME_BYTES */
+    /* Optional callback that runs after the last message, to commit the changes that belong to the response. If it
+     * fails, all messages count as not delivered. */
     enum kl_rc (*commit)(void *ctx, struct kl_err *err);
-    /* out */
-    bool full;               /* nothing was handed out, since the consumer holds max_held */
-    bool began;              /* the group is new in a partition: make its position durable, KL_TOPIC_KEEP */
-    uint32_t next_partition; /* of the last message, or the one that was asked */
-    uint64_t next_offset;    /* behind the last message; of none: where the group stands */
+    /* Output fields. */
+    bool full;  /* nothing was delivered, because the consumer already holds max_held messages */
+    bool began; /* the group is new in a partition; the caller must persist its position with KL_TOPIC_KEEP */
+    uint32_t next_partition; /* partition of the last message, or the requested partition if there was none */
+    uint64_t next_offset;    /* offset after the last message, or the current position if there was none */
     size_t count;
-    int64_t look_again_ns; /* a message is due then without a commit; INT64_MAX */
+    int64_t look_again_ns; /* time at which a message becomes due without a new commit, or INT64_MAX */
 };
 struct kl_message {
     uint32_t partition, deliveries;
     uint64_t offset;
     int64_t timestamp_ms;
-    const char *op;          /* "insert", "update", "delete"; "publish" */
-    struct kl_slice user;    /* whose row it is; empty: nobody's */
-    struct kl_slice key;     /* ptr NULL: none */
-    struct kl_slice payload; /* JSON, or what was published */
-    struct kl_slice types;   /* JSON: types of a row's columns whose JSON is not the value itself; empty: none */
-    /* Nobody is to get it: it was delivered max_deliveries times and goes to the dead-letter topic, or (without a
-     * payload) its user was erased. It is acknowledged. */
+    const char *op;          /* "insert", "update", "delete" or "publish" */
+    struct kl_slice user;    /* user who owns the row; empty if none */
+    struct kl_slice key;     /* ptr is NULL if the message has no key */
+    struct kl_slice payload; /* the row as JSON, or the published value */
+    struct kl_slice types; /* JSON object with the types of columns that JSON cannot represent natively; may be empty */
+    /* The message must be acknowledged instead of delivered. Either it was delivered max_deliveries times and goes to
+     * the dead-letter topic, or it has no payload because its user was erased. */
     bool exhausted;
-    /* Of such a one: why it cannot be read, without a payload; else what the consumer said that gave it back. NULL:
-     * nobody has said. */
+    /* For an exhausted message without a payload, why it cannot be read. For other exhausted messages, the reason from
+     * the last nack. NULL if there is none. */
     const char *reason;
 };
 typedef enum kl_rc kl_visit_message(void *ctx, const struct kl_message *m, struct kl_err *err);
-/* Hands out messages in order within a partition. What m points to lives until the
- * visitor returns. After an error of the visitor everything is due again. Reads the store: not on a loop. */
+/* Delivers messages to `visit`, in order within each partition. The message is valid only until the visitor returns. If
+ * the visitor fails, all messages become due again. Reads the store, so it must not run on an event loop. */
 enum kl_rc kl_topic_take(
     struct kl_topics *ts, struct kl_consume *c, kl_visit_message *visit, void *ctx, struct kl_err *err);
-/* Before kl_publisher_add. Of an ACK: KL_E_NOT_FOUND: the offset was not handed out. KL_E_EXEC: somebody else holds it;
- * else its lease is lengthened, so that it lasts over the commit. */
+/* Validates an operation before kl_publisher_add. For KL_TOPIC_ACK, returns KL_E_NOT_FOUND if the offset has not been
+ * delivered, or KL_E_EXEC if another consumer holds it. Otherwise extends the lease so that it outlasts the commit. */
 enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_err *err);
-/* Before a KL_TOPIC_ACK with `once` is added on a writer: no other one can claim the message until the operation is
- * committed or cut. KL_E_EXEC: it is claimed or acknowledged. */
+/* Claims the message of a KL_TOPIC_ACK with `exclusive` set, before the operation is added on a writer thread. No other
+ * operation can claim it until this one is committed or discarded. Returns KL_E_EXEC if it is already claimed or
+ * acknowledged. */
 enum kl_rc kl_topic_claim(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_err *err);
-/* Gives a message back, to be handed out again after delay_ns; op->value says why. Same errors. */
+/* Returns a message to its group for redelivery after delay_ns, with op->value as the reason. Fails like
+ * kl_topic_check. */
 enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int64_t delay_ns, struct kl_err *err);
-/* A message as it was handed out. */
+/* Identifies one delivery of a message. */
 struct kl_delivery {
     uint64_t offset;
     uint32_t partition, deliveries;
 };
-/* Lengthens the leases of messages that a consumer still works on. `places` then begins with the *ret_lost of them that
- * it no longer holds: they are acknowledged, given back, or somebody else's. Their deliveries are not looked at. */
+/* Extends the leases of messages that a consumer is still processing. On return, the first *ret_lost elements of
+ * `messages` are those that it no longer holds, because they were acknowledged, returned, or leased to another
+ * consumer. Their `deliveries` fields are ignored. */
 enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
     struct kl_delivery *places, size_t n, size_t *ret_lost, struct kl_err *err);
-/* Gives back everything that a consumer holds, for others to have at once. Reads nothing from the store. */
+/* Releases all leases of a consumer, so that the messages are redelivered immediately. Does not read the store. */
 void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer);
-/* Gives back messages that did not reach the consumer, unless somebody has got them again since. Reads nothing from the
+/* Releases messages that did not reach the consumer, unless they have been redelivered since. Does not read the
  * store. */
 void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
     const struct kl_delivery *places, size_t n);
-/* Offsets of one partition, and where a group stands in it. */
+/* The offset range of one partition, and a group's position in it. */
 struct kl_topic_position {
-    uint64_t begin, end;         /* messages that there are */
-    uint64_t bytes;              /* of all that were ever written */
-    uint64_t acknowledged, next; /* of the group: all below the first are acknowledged, `next` was never handed out */
+    uint64_t begin, end;         /* offset of the first stored message, and the offset after the last one */
+    uint64_t bytes;              /* total size of all messages ever written to the partition */
+    uint64_t acknowledged, next; /* the group's first unacknowledged offset, and its first undelivered offset */
 };
+/* Returns the offsets of a partition, and the position of `group` unless that is empty. Returns KL_E_NOT_FOUND for an
+ * unknown partition or group. May read the store. */
 enum kl_rc kl_topic_position(struct kl_topics *ts, struct kl_topic *t, uint32_t partition, struct kl_slice group,
     struct kl_topic_position *ret, struct kl_err *err);
-/* Bytes of the messages that a partition has. Blocks. */
+/* Returns the total size in bytes of the messages currently in a partition. Blocks. */
 enum kl_rc kl_topic_size(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err);
-/* When its last message was written; 0: it has none. Blocks. */
+/* Returns the timestamp of a partition's last message, or 0 if the partition is empty. Blocks. */
 enum kl_rc kl_topic_last_ms(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, int64_t *ret, struct kl_err *err);
-/* One group in one partition. */
+/* The status of one consumer group in one partition. */
 struct kl_topic_group {
     struct kl_slice name;
     uint32_t partition;
-    int64_t changed_us;          /* when it began, acknowledged or was moved last */
-    int64_t oldest_ms;           /* when the first message was written that is not acknowledged; 0: there is none */
-    uint64_t acknowledged, next; /* as in kl_topic_position */
-    uint64_t lag, in_flight;     /* messages that are not acknowledged; those of them that somebody holds */
-    uint32_t consumers;          /* that hold them */
-    uint32_t deliveries;         /* of the first message that is not acknowledged */
-    char reason[KL_PROGRESS_REASON_BYTES]; /* why that was given back last; empty: nobody has said */
+    int64_t changed_us;                    /* when the group was last created, moved, or acknowledged a message */
+    int64_t oldest_ms;                     /* timestamp of the oldest unacknowledged message; 0 if there is none */
+    uint64_t acknowledged, next;           /* first unacknowledged offset, and first undelivered offset */
+    uint64_t lag, in_flight;               /* number of unacknowledged messages, and how many of them are leased */
+    uint32_t consumers;                    /* number of consumers that hold a lease */
+    uint32_t deliveries;                   /* delivery count of the first unacknowledged message */
+    char reason[KL_PROGRESS_REASON_BYTES]; /* reason for that message's last nack, or empty */
 };
-/* Shows every group of a topic, by partition and name. Blocks. */
+/* Calls `visit` for every group of a topic, ordered by partition and name. Blocks. */
 enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     void (*visit)(void *ctx, const struct kl_topic_group *g), void *ctx, struct kl_err *err);
 
-/* Groups with messages that were delivered max_deliveries times, and whose last lease has ended: name and partition of
- * each. The names are in `names`. Returns how many. */
+/* Finds up to `max` groups that have a message whose lease has ended after max_deliveries deliveries. Sets only the
+ * name and partition of each, and allocates the names in `names`. Returns the count. */
 size_t kl_topic_find_given_up(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_arena *names, struct kl_topic_group *ret, size_t max);
 
-/* The first message that was written at this time or later; `end` when there is none. Blocks. */
+/* Returns the offset of the first message written at or after `time_ms`, or the partition's end if there is none.
+ * Blocks. */
 enum kl_rc kl_topic_offset_at(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, int64_t time_ms, uint64_t *ret, struct kl_err *err);
 
 /* ---- waiting ---- */
-/* `wake` is called once, when the partition has new messages or the topic was dropped. On any thread and under a lock:
- * it posts to a loop and returns. */
+/* A consumer that waits for messages. `wake` is called once, when the partition has new messages or the topic is
+ * dropped. It runs on any thread and under a lock, so it should only post a task to an event loop. */
 struct kl_topic_waiter {
     void (*wake)(struct kl_topic_waiter *w);
-    int partition; /* -1: any */
+    int partition; /* partition to wait for, or -1 for any */
     struct kl_topic_waiter *next, **link;
 };
+/* Registers a waiter, which must stay valid until kl_topic_unwait. */
 void kl_topic_wait(struct kl_topics *ts, struct kl_topic *t, struct kl_topic_waiter *w);
-void kl_topic_unwait(struct kl_topics *ts, struct kl_topic_waiter *w); /* also when it was woken */
+/* Unregisters a waiter. Safe to call after it has been woken. */
+void kl_topic_unwait(struct kl_topics *ts, struct kl_topic_waiter *w);
 
-/* ---- a server that follows another one ---- */
-/* Its commit has messages or records of this partition: what memory has of it is read again, who waits for messages is
- * woken. On a writer, after the commit. */
+/* ---- replication in a cluster ---- */
+/* Reloads a partition's state and wakes its waiters after a follower has applied a commit with messages or records for
+ * it. Call this on a writer thread, after the commit. */
 enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_err *err);
-/* Who holds which message there, as its `tell` had it. clock_ns: by how much the monotonic clock is ahead here. */
+/* Stores a lease record from the leader's `replicate` callback. `clock_ns` is how far the local monotonic clock is
+ * ahead of the leader's. */
 enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record, int64_t clock_ns, struct kl_err *err);
-void kl_topics_forget_leases(struct kl_topics *ts); /* before it tells all of them again */
-void kl_topics_tell_leases(struct kl_topics *ts);   /* all that this server knows, by `tell` */
+/* Discards all replicated leases. Call this before the leader resends them all. */
+void kl_topics_forget_leases(struct kl_topics *ts);
+/* Sends all unexpired lease records through the `replicate` callback. */
+void kl_topics_tell_leases(struct kl_topics *ts);
+/* Wakes all waiters of all topics. */
 void kl_topics_wake_all(struct kl_topics *ts);
 
-/* ---- removing ---- */
-/* Removes messages below an offset; they are gone for every group. Blocks. */
+/* ---- removing messages ---- */
+/* Removes the messages below an offset, for all groups. Blocks. */
 enum kl_rc kl_topic_trim(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err);
-/* Empties every message of a user's rows, in all topics. Offsets stay. Blocks, and reads all there is. */
+/* Replaces every message that contains a user's data with an empty placeholder, in all topics. Offsets do not change.
+ * Scans all messages, and blocks. */
 enum kl_rc kl_topics_erase_user(struct kl_topics *ts, struct kl_catalog *catalog, struct kl_slice user,
     const _Atomic bool *stop, struct kl_err *err);
-/* What retention allows to go, and all of topics that the catalog has no more. Blocks. Background thread. */
+/* Removes the messages that exceed their topic's retention limits, and all data of dropped topics. Blocks; call this on
+ * a background thread. */
 enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int64_t now_ms, struct kl_err *err);
 
 #endif

@@ -1,4 +1,4 @@
-/* Consumers that wait for messages. */
+/* The list of consumers that wait for new messages in a topic. */
 #include "topic/internal.h"
 
 static void unlink_waiter(struct kl_topic_waiter *w) {
