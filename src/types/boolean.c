@@ -1,10 +1,11 @@
-/* BOOLEAN. */
+/* The BOOLEAN type. */
 #include "types/internal.h"
 
+/* Parses true/false, yes/no, on/off or 1/0, ignoring case and surrounding whitespace. */
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)t, (void)arena;
-    /* Any prefix that names one word only; "o" could be on or off. */
+    /* Any unambiguous prefix is accepted. "o" is not, because it could mean on or off. */
     static const struct {
         const char *word;
         size_t least;

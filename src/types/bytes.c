@@ -1,8 +1,10 @@
-/* BYTES. It reads '\xDEADBEEF' and PostgreSQL's escape format ('\\' and '\ooo'), and arrays of numbers from JSON. */
+/* The BYTES type. It accepts the hex format ('\xDEADBEEF'), PostgreSQL's escape format ('\\' and '\ooo'), and JSON
+ * arrays of numbers. */
 #include "types/internal.h"
 #include "base/json.h"
 
-/* Digits in pairs, white space between pairs. Writes at most len / 2 bytes. */
+/* Decodes pairs of hex digits, allowing whitespace between pairs. Writes at most s.len / 2 bytes. Returns false for
+ * invalid input. */
 static bool hex_scan(struct kl_slice s, char *out, size_t *ret_len) {
     size_t n = 0;
     for (size_t i = 0; i < s.len;) {
@@ -23,6 +25,7 @@ static bool hex_scan(struct kl_slice s, char *out, size_t *ret_len) {
 
 static bool octal(char c, char most) { return c >= '0' && c <= most; }
 
+/* Decodes PostgreSQL's escape format. Writes at most s.len bytes. Returns false for an invalid escape. */
 static bool escape_scan(struct kl_slice s, char *out, size_t *ret_len) {
     size_t n = 0;
     for (size_t i = 0; i < s.len;) {
@@ -83,10 +86,10 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '\'');
 }
 
-/* [222,173], {"0":222,"1":173} as JSON.stringify writes a Uint8Array, or {"type":"Buffer","data":[222,173]} as it
- * writes a Node Buffer. */
+/* Converts JSON to BYTES. Accepts an array such as [222,173], and the output of JSON.stringify for a Uint8Array
+ * ({"0":222,"1":173}) or a Node.js Buffer ({"type":"Buffer","data":[222,173]}). */
 static enum kl_rc from_json(struct kl_slice json, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    char *out = kl_arena_alloc(arena, json.len / 2 + 1); /* the densest form is "1,2,3" */
+    char *out = kl_arena_alloc(arena, json.len / 2 + 1); /* each byte takes at least two characters, as in "1,2,3" */
     if (!out) {
         return kl_types__no_budget(err);
     }

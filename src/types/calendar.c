@@ -1,4 +1,4 @@
-/* Dates that there are, and intervals added to points in time. Values stay in years 0001 to 9999. */
+/* Validates dates, and adds intervals to timestamps. Values are limited to the years 0001 to 9999. */
 #include "types/internal.h"
 
 static int days_in_month(int year, int month) {
@@ -25,7 +25,8 @@ bool kl_temporal_fits(uint8_t id, int64_t v) {
     }
 }
 
-/* Moves by months and keeps the day, or takes the month's last when it has no such day. */
+/* Adds months to a date, clamping the day to the end of the resulting month. Returns false if the year is out of
+ * range. */
 static bool add_months(int64_t *days, int32_t months) {
     int y, m, d;
     kl_date_to_ymd((int32_t)*days, &y, &m, &d);

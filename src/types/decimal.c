@@ -1,10 +1,9 @@
-/* Decimals: an unscaled 128-bit integer of at most 38 digits and a scale; the value is unscaled /
+/* The DECIMAL type. A value is an unscaled 128-bit integer of at most 38 digits and a scale, and equals unscaled /
  * 10^scale.
  *
- * Text is rounded once, at the scale that is wanted: keeping 38 digits first and rescaling later
- * would round twice. All rounding is half away from zero, as in PostgreSQL's numeric. Every
- * function takes any bit pattern as unscaled (a row from disk may hold one), so magnitudes are
- * computed unsigned. */
+ * Text input is rounded once, directly to the target scale, because parsing 38 digits and rescaling later would round
+ * twice. All rounding is half away from zero, as in PostgreSQL's numeric. Every function accepts any bit pattern as the
+ * unscaled value, because a row from disk may contain one, so magnitudes are computed as unsigned numbers. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -52,17 +51,19 @@ enum kl_rc kl_dec_rescale(__int128 v, int from, int to, __int128 *ret) {
     return KL_OK;
 }
 
-/* A number as written: 0.d1d2d3… × 10^point, where d1 is the first significant digit. */
+/* A scanned number in the form 0.d1d2d3… × 10^point, where d1 is the first significant digit. */
 struct dec_text {
     bool neg;
-    const char *digits, *end; /* from d1, a '.' may be among them */
+    const char *digits, *end; /* the digits from d1 on; may include the decimal point */
     int64_t point;
-    int64_t scale; /* fraction digits as written, less the exponent; may be negative */
+    int64_t scale; /* number of fraction digits minus the exponent; may be negative */
     bool zero;
 };
 
 #define EXPONENT_MAX 100000
 
+/* Parses a signed exponent that fills [p, end), and clamps its magnitude to EXPONENT_MAX. Returns false if it is
+ * malformed. */
 static bool scan_exponent(const char *p, const char *end, int64_t *ret) {
     bool neg = p < end && *p == '-';
     if (p < end && (*p == '-' || *p == '+')) {
@@ -82,6 +83,7 @@ static bool scan_exponent(const char *p, const char *end, int64_t *ret) {
     return true;
 }
 
+/* Splits a number into its sign, significant digits and exponent. Returns false if the syntax is invalid. */
 static bool scan(struct kl_slice s, struct dec_text *ret) {
     const char *p = s.ptr, *end = s.ptr + s.len;
     *ret = (struct dec_text){.zero = true};
@@ -119,7 +121,8 @@ static bool scan(struct kl_slice s, struct dec_text *ret) {
     return true;
 }
 
-/* Digit after digit down to `scale`, then one rounding by the digit that follows. */
+/* Converts a scanned number to an unscaled integer at `scale`, rounding once by the next digit. Returns KL_E_TYPE if it
+ * exceeds 38 digits. */
 static enum kl_rc at_scale(const struct dec_text *t, int scale, __int128 *ret) {
     int64_t keep = t->zero ? -1 : t->point + scale;
     if (keep > KL_DEC_DIGITS) {
@@ -158,8 +161,8 @@ enum kl_rc kl_types__dec_parse_at(struct kl_slice s, int scale, __int128 *ret, u
     if (!t.zero && t.point + natural > KL_DEC_DIGITS) {
         natural = KL_DEC_DIGITS - t.point;
     }
-    /* 9.99…9 of 39 digits rounds up to one digit more before the point: then one fewer behind it
-     * fits. */
+    /* Rounding up a 39-digit number such as 9.99…9 adds a digit before the point. In that case, retry with one digit
+     * less after the point. */
     for (int i = 0; i < 2 && natural >= 0; i++, natural--) {
         if (at_scale(&t, (int)natural, ret) == KL_OK) {
             *ret_scale = (uint8_t)natural;
@@ -215,17 +218,17 @@ double kl_dec_to_double(__int128 v, int scale) {
     static const double exact[] = {1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15,
         1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22};
     if (magnitude(v) <= (1ULL << 53) && scale <= 22) {
-        return (double)v / exact[scale]; /* both exact, so one rounding */
+        return (double)v / exact[scale]; /* both operands are exact, so the result is rounded only once */
     }
     char text[56];
-    size_t n = kl_types__dec_text(v, 0, text); /* no point: strtod's depends on the locale */
+    size_t n = kl_types__dec_text(v, 0, text); /* omit the decimal point, which strtod reads according to the locale */
     snprintf(text + n, sizeof(text) - n, "e-%d", scale);
     return strtod(text, NULL);
 }
 
-/* ---- the type ---- */
+/* ---- type operations ---- */
 
-/* t.precision 0: any scale. */
+/* Reports that a value does not fit in t. A precision of 0 means that only the limit of 38 digits applies. */
 static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
     if (t.precision == 0) {
         return kl_fail(err, KL_E_TYPE, "decimal out of range: at most %d digits", KL_DEC_DIGITS);
@@ -262,7 +265,8 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_types__cast_sql(v, type, out);
 }
 
-/* A double counts with its 15 (FLOAT: 6) sure digits, as in PostgreSQL: 0.1 becomes 0.1. */
+/* Casts a floating-point value using its first 15 significant digits (6 for FLOAT), as PostgreSQL does, so that 0.1
+ * becomes exactly 0.1. */
 static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret) {
     char digits[40], text[64];
     if (!isfinite(c->v->d)) {
@@ -281,6 +285,8 @@ static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret)
     return KL_OK;
 }
 
+/* Casts a number to DECIMAL, rounding it to the target's scale if it has one. An explicit cast also accepts a
+ * string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     __int128 unscaled = v->i;
@@ -304,14 +310,18 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
-/* u16 count of groups | i16 the first group's power of 10,000 | u16 sign | u16 scale | a u16 for each four digits */
+/* Values of the sign field in PostgreSQL's binary format for numeric, which is:
+ *
+ *   u16 number of groups | i16 first group's power of 10,000 | u16 sign | u16 scale | one u16 per four digits */
 enum { SIGN_PLUS = 0, SIGN_MINUS = 0x4000, SIGN_NAN = 0xc000, SIGN_INFINITY = 0xd000, SIGN_MINUS_INFINITY = 0xf000 };
 
+/* Appends a decimal in PostgreSQL's binary format, as groups of four digits. */
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
-    uint16_t groups[KL_DEC_DIGITS / 4 + 3]; /* the lowest first */
+    uint16_t groups[KL_DEC_DIGITS / 4 + 3]; /* least significant group first */
     __int128 unscaled = kl_val_dec(v);
     unsigned __int128 rest = unscaled < 0 ? -(unsigned __int128)unscaled : (unsigned __int128)unscaled;
-    int n = 0, first = 0, digits = v->scale % 4 ? v->scale % 4 : 4; /* of the lowest group, which zeros fill up */
+    /* `digits` counts the digits of the lowest group, which is padded with zeros. */
+    int n = 0, first = 0, digits = v->scale % 4 ? v->scale % 4 : 4;
     for (; rest > 0; digits = 4) {
         groups[n++] = (uint16_t)(rest % kl_types__pow10(digits) * kl_types__pow10(4 - digits));
         rest /= kl_types__pow10(digits);
@@ -328,6 +338,7 @@ static void to_binary(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
+/* Reads a decimal in PostgreSQL's binary format, and casts it to t. Rejects NaN and infinities. */
 static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     int n = kl_read_be16(r), weight = (int16_t)kl_read_be16(r), sign = kl_read_be16(r), scale = kl_read_be16(r);
@@ -341,7 +352,9 @@ static enum kl_rc from_binary(
     bool fits = scale <= KL_DEC_DIGITS;
     for (int i = 0; i < n && fits; i++) {
         unsigned group = kl_read_be16(r);
-        int zeros = 4 * (weight - i) + scale; /* behind the group; below 0: digits past the scale, which are cut */
+        /* The group's power of ten in the unscaled value. If it is negative, the digits beyond the scale are
+         * truncated. */
+        int zeros = 4 * (weight - i) + scale;
         if (group > 9999) {
             return kl_types__bad_binary(t.id, err);
         }

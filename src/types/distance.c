@@ -1,8 +1,8 @@
-/* How far two vectors are from each other, for EMBEDDING values: floats that need not be aligned.
+/* Distances between EMBEDDING values, which are arrays of floats that need not be aligned.
  *
- * Sums are made of floats, eight or more at a time, with the widest instructions that the processor has. Where they
- * would leave a float's range (elements around 1e19, or all below 1e-19) they are made again of doubles. Everybody
- * measures with these functions, so that a scan, an index and DuckDB give the same answers. */
+ * Sums are computed in single precision, eight or more elements at a time, with the widest SIMD instructions that the
+ * CPU supports. If a sum leaves the range of a float (elements around 1e19, or all below 1e-19), it is recomputed in
+ * double precision. Scans, indexes and DuckDB all use these functions, so that they return the same results. */
 #include "types/types.h"
 
 #include <float.h>
@@ -11,13 +11,13 @@
 #if defined(__x86_64__) && !defined(__clang__) && !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__)
 #define WIDEST __attribute__((target_clones("arch=x86-64-v4", "arch=x86-64-v3", "default")))
 #else
-#define WIDEST /* arm64 has one width; sanitizers are not ready yet when clones are chosen */
+#define WIDEST /* arm64 has only one vector width, and sanitizers are not initialized yet when a clone is selected */
 #endif
 
 #define LANES 8
-#define CHAINS 4 /* sums side by side: one does not wait for the other */
+#define CHAINS 4 /* number of independent accumulators, so that additions can overlap */
 #define STEP (LANES * CHAINS)
-#define AHEAD 512 /* floats: more than the processor looks ahead, which stops at each page */
+#define AHEAD 512 /* prefetch distance in floats; hardware prefetching is shorter and stops at page boundaries */
 typedef float lanes __attribute__((vector_size(LANES * sizeof(float))));
 typedef float loose_lanes __attribute__((vector_size(LANES * sizeof(float)), aligned(1), may_alias));
 typedef float loose_float __attribute__((aligned(1), may_alias));
@@ -28,8 +28,9 @@ struct sums {
 
 #define LOAD(from, i) (*(const loose_lanes *)((const loose_float *)(from) + (i)))
 
-/* The loop that all three share: TERMS adds what x and y give to the sums number k, TAIL the same one by one. `ahead`
- * floats further on memory is asked for meanwhile. */
+/* The loop that all three metrics share. TERMS adds the contribution of the SIMD vectors x and y to accumulator k, and
+ * TAIL does the same for the remaining single elements. The loop prefetches `ahead` floats beyond the current position
+ * in a. */
 #define EACH_PAIR(TERMS, TAIL)                                                                                         \
     size_t i = 0;                                                                                                      \
     for (; i + STEP <= n; i += STEP) {                                                                                 \
@@ -50,6 +51,7 @@ static inline float total(const lanes *s) {
     return ((all[0] + all[4]) + (all[1] + all[5])) + ((all[2] + all[6]) + (all[3] + all[7]));
 }
 
+/* Computes the inner products a·b, a·a and b·b in one pass, for the cosine distance. */
 WIDEST static struct sums products(const void *a, const void *b, size_t n, size_t ahead) {
     lanes ab[CHAINS] = {0}, aa[CHAINS] = {0}, bb[CHAINS] = {0};
     struct sums s = {0};
@@ -86,6 +88,7 @@ WIDEST static float squares(const void *a, const void *b, size_t n, size_t ahead
     return s + total(dd);
 }
 
+/* Computes the distance in double precision, for vectors whose single-precision sums overflow or underflow. */
 static double exactly(enum kl_metric m, const loose_float *a, const loose_float *b, size_t n) {
     double ab = 0, aa = 0, bb = 0, dd = 0;
     for (size_t i = 0; i < n; i++) {
@@ -98,7 +101,7 @@ static double exactly(enum kl_metric m, const loose_float *a, const loose_float 
     return m == KL_METRIC_L2 ? sqrt(dd) : m == KL_METRIC_DOT ? 0 - ab : aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
 }
 
-/* Neither too large nor so small that squares have lost their digits. */
+/* Returns true if a single-precision sum has not overflowed, and is not so small that its terms have lost precision. */
 static bool is_sound(float square) { return square > FLT_MIN * 1e8F && square <= FLT_MAX; }
 
 static inline double distance(enum kl_metric m, const void *a, const void *b, size_t dim, size_t ahead) {

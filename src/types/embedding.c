@@ -1,4 +1,4 @@
-/* EMBEDDING: a JSON array of finite numbers. distance.c compares two. */
+/* The EMBEDDING type, whose text form is a JSON array of finite numbers. See distance.c for the distance functions. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -13,7 +13,7 @@ static const char *skip_spaces(const char *p, const char *end) {
     return p;
 }
 
-/* The element up to the next ',' or ']'. */
+/* Returns the text of the array element at p, up to the next ',' or ']'. */
 static struct kl_slice element(const char *p, const char *end) {
     const char *start = p;
     while (p < end && *p != ',' && *p != ']') {
@@ -22,7 +22,8 @@ static struct kl_slice element(const char *p, const char *end) {
     return kl_slice(start, (size_t)(p - start));
 }
 
-/* What is too small for a float is 0, as in pgvector. */
+/* Parses one element; `number` is its position for error messages. A value that is too small for a float becomes 0, as
+ * in pgvector. */
 static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret, struct kl_err *err) {
     double d;
     bool is = kl_types__float_parse(KL_T_FLOAT, item, &d, NULL) == KL_OK ||
@@ -37,6 +38,7 @@ static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret,
     return KL_OK;
 }
 
+/* Parses an array such as [0.1,0.2] into floats in the arena, and checks its dimension against t. */
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
@@ -103,6 +105,7 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_types__cast_sql(v, type, out);
 }
 
+/* Casts a JSON array or an embedding of the right dimension to EMBEDDING. An explicit cast also accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     if (v->type == KL_T_JSON) {
@@ -120,7 +123,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
-/* As pgvector has it: u16 dimensions | u16 0 | a float4 each */
+/* Appends an embedding in pgvector's binary format: u16 dimensions | u16 0 | one float4 per dimension. */
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_be16(out, (uint16_t)(v->len / sizeof(float)));
     kl_buf_be16(out, 0);
@@ -129,6 +132,8 @@ static void to_binary(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
+/* Reads an embedding in pgvector's binary format, and checks that its elements are finite and its dimension matches
+ * t. */
 static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     size_t n = kl_read_be16(r);

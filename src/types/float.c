@@ -1,11 +1,11 @@
-/* FLOAT and DOUBLE.
+/* The FLOAT and DOUBLE types.
  *
- * Reading a float: mantissa of at most 15 digits and a power of ten up to 22 are exact as doubles,
- * so one division or multiplication rounds correctly; anything else goes to strtod, behind a
- * grammar check because strtod takes more than SQL does (hex, "nan(…)"), and without its point,
- * which is the locale's. Writing: the fewest digits
- * that read back, and exponent form at 10^15 (FLOAT: 10^6) and above and below 10^-4, as PostgreSQL
- * prints them. */
+ * Parsing: a mantissa of at most 15 digits and a power of ten up to 10^22 are exact as doubles, so a single division or
+ * multiplication rounds correctly. All other input goes to strtod. Its syntax is checked first, because strtod accepts
+ * more than SQL does (hex, "nan(…)"), and its decimal point is removed, because strtod's depends on the locale.
+ *
+ * Printing follows PostgreSQL: it uses the fewest digits that parse back to the same value, and exponent notation below
+ * 10^-4 and from 10^15 (10^6 for FLOAT) on. */
 #include "types/internal.h"
 
 #include <errno.h>
@@ -14,11 +14,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define NUMBER_TEXT_MAX 1100 /* every double can be written exactly in this */
+#define NUMBER_TEXT_MAX 1100 /* long enough for the exact decimal form of any double */
 #define EXPONENT_MAX 100000
-#define EXPONENT_SIZE 10 /* "e-101100" and its end */
+#define EXPONENT_SIZE 10 /* space for "e-101100" and a NUL */
 
-/* digits [. digits] [e [sign] digits], with a digit before or after the point. */
+/* Returns true if s has the form [sign] digits [. digits] [e [sign] digits], with a digit before or after the point. */
 static bool decimal_grammar(struct kl_slice s) {
     size_t i = 0, digits = 0;
     if (i < s.len && (s.ptr[i] == '-' || s.ptr[i] == '+')) {
@@ -53,7 +53,8 @@ static bool decimal_grammar(struct kl_slice s) {
 static const double exact_pow10[] = {1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14,
     1e15, 1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22};
 
-/* [-]digits[.digits] with at most 15 digits: exact mantissa, exact power, one rounding. */
+/* Parses [-]digits[.digits] with at most 15 digits, and returns false for other input. The mantissa and the power of
+ * ten are exact, so the result is rounded only once. */
 static bool parse_short(struct kl_slice s, double *ret) {
     if (s.len == 0 || s.len > 17) {
         return false;
@@ -84,7 +85,8 @@ static bool parse_short(struct kl_slice s, double *ret) {
     return true;
 }
 
-/* 12.5e3 as 125e2: strtod's idea of the point depends on the process's locale. */
+/* Rewrites a number without its decimal point (12.5e3 becomes 125e2), because strtod expects the point of the process's
+ * locale. */
 static void without_point(struct kl_slice s, char *out) {
     int64_t exponent = 0, frac = 0;
     bool point = false;
@@ -120,8 +122,8 @@ static bool parse_special(struct kl_slice s, double *ret) {
     return false;
 }
 
-/* In the middle between two floats: the number itself may have been on either side. Any other double becomes the float
- * that the number would. */
+/* Returns true if d is exactly halfway between two floats. The original number may then have been on either side, so
+ * rounding d could be wrong. Any other double rounds to the same float as the original number. */
 static bool is_between_floats(double d) {
     uint64_t bits;
     memcpy(&bits, &d, sizeof(bits));
@@ -152,7 +154,8 @@ enum kl_rc kl_types__float_parse(uint8_t id, struct kl_slice text, double *ret, 
     return KL_OK;
 }
 
-/* Lays out digits d1d2d3… × 10^(exp): d1.d2d3e+XX, or plain when exp is in [-4, plain_below). */
+/* Formats the number d1.d2d3… × 10^exp, and returns the length. Uses plain notation if exp is in [-4, plain_below), and
+ * d1.d2d3e+XX otherwise. */
 static size_t layout(bool neg, const char *digits, int n, int exp, int plain_below, char *out) {
     size_t len = 0;
     if (neg) {
@@ -204,7 +207,7 @@ int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp)
     snprintf(text, sizeof(text), "%.*e", precision - 1, a);
     const char *t = text;
     for (; *t != 'e'; t++) {
-        if (kl_types__is_digit(*t)) { /* the point is the locale's: skipped by not being a digit */
+        if (kl_types__is_digit(*t)) { /* copy only the digits, which skips the locale's decimal point */
             digits[n++] = *t;
         }
     }
@@ -215,8 +218,8 @@ int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp)
     return n;
 }
 
-/* Tries precisions from `first` up; every normal number of that many digits is distinct, so the
- * first try that reads back is shortest once its trailing zeros are gone. */
+/* Writes the shortest text that parses back to d, trying precisions from `first` to `last`. All normal numbers with
+ * `first` digits are distinct, so the first match is the shortest once its trailing zeros are removed. */
 static size_t shortest(double d, bool is_float, int first, int last, int plain_below, char *out) {
     char digits[40];
     double a = fabs(d);
@@ -230,7 +233,8 @@ static size_t shortest(double d, bool is_float, int first, int last, int plain_b
     return layout(signbit(d), digits, n, exp, plain_below, out);
 }
 
-/* Up to six decimals, the everyday case: at most 15 digits that read back are the only such ones. */
+/* Formats the common case of a number with at most six decimal places, or returns 0 if d is not one. A decimal of at
+ * most 15 digits that parses back to d is unique, so no search is needed. */
 static size_t short_fraction(double d, char *out) {
     double a = fabs(d);
     if (!(a >= 1e-4 && a < 1e9)) {
@@ -292,7 +296,7 @@ static void double_to_text(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_append(out, text, kl_types__double_text(v->d, text));
 }
 
-/* NaN and the infinities as strings. */
+/* Appends a FLOAT as JSON. NaN and infinities are written as strings. */
 static void float_to_json(const struct kl_val *v, struct kl_buf *out) { kl_json_float(out, (float)v->d); }
 
 static void double_to_json(const struct kl_val *v, struct kl_buf *out) { kl_json_double(out, v->d); }
@@ -303,6 +307,7 @@ static void double_to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_types__cast_sql(v, "DOUBLE PRECISION", out);
 }
 
+/* Casts a number to FLOAT or DOUBLE, and fails on overflow or underflow. An explicit cast also accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     bool single = c->to.id == KL_T_FLOAT;
@@ -311,7 +316,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     if (kl_type_is_integer(v->type)) {
         d = single ? (double)(float)v->i : (double)v->i;
     } else if (v->type == KL_T_DECIMAL) {
-        /* Through text for FLOAT: by way of double it would round twice. */
+        /* Convert to FLOAT through text, because converting through double would round twice. */
         size_t n = kl_types__dec_text(kl_val_dec(v), v->scale, text);
         if (single) {
             KL_TRY(kl_types__float_parse(KL_T_FLOAT, kl_slice(text, n), &d, c->err));

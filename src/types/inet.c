@@ -1,10 +1,10 @@
-/* INET: an IPv4 or IPv6 address, with the length of its netmask when it is not the whole address.
+/* The INET type: an IPv4 or IPv6 address with an optional netmask length.
  *
- * Stored so that equal values have equal bytes, and memcmp is PostgreSQL's order: IPv4 first, then by network, the
- * shorter mask, the address.
+ * In the stored form, equal values have equal bytes, and memcmp yields PostgreSQL's order: IPv4 first, then by network,
+ * then by mask length, then by address.
  *
- *   u8 4 or 6 | the network: 4 or 16 bytes, those behind the mask 0 | u8 length of the mask
- *   | the address: 4 or 16 bytes, only when it is not the network's own */
+ *   u8 4 or 6 | the network: 4 or 16 bytes, with the host bits zeroed | u8 mask length
+ *   | the address: 4 or 16 bytes, omitted if it equals the network */
 #include "types/internal.h"
 
 #include <arpa/inet.h>
@@ -18,7 +18,7 @@ static void clear_host(uint8_t *address, unsigned size, unsigned bits) {
 void kl_inet_of(const struct kl_val *v, struct kl_inet *ret) {
     unsigned size = v->len > 0 && v->s[0] == 4 ? 4 : 16;
     *ret = (struct kl_inet){.size = (uint8_t)size};
-    if (v->len != size + 2 && v->len != 2 * size + 2) { /* only bytes that no writer of ours makes */
+    if (v->len != size + 2 && v->len != 2 * size + 2) { /* possible only with corrupt data */
         return;
     }
     ret->bits = (uint8_t)KL_MIN((uint8_t)v->s[size + 1], size * 8);
@@ -36,7 +36,8 @@ enum kl_rc kl_inet_val(const struct kl_inet *a, struct kl_arena *arena, struct k
     return kl_types__bytes_of(KL_T_INET, kl_slice(bytes, len), arena, ret, err);
 }
 
-/* One to four numbers of at most 255; the others are 0. */
+/* Parses one to four dot-separated numbers of at most 255, and stores their count in *ret_numbers. Omitted bytes are
+ * left at 0. */
 static bool read_v4(struct kl_slice s, uint8_t *address, unsigned *ret_numbers) {
     unsigned n = 0, digits = 0, number = 0;
     for (size_t i = 0; i <= s.len; i++) {
@@ -67,7 +68,8 @@ static bool read_v6(struct kl_slice s, uint8_t *address) {
     return inet_pton(AF_INET6, text, address) == 1;
 }
 
-/* An IPv4 network may leave out what its mask does not reach: 10.1/16. */
+/* Parses an address with an optional netmask length. An IPv4 network may omit the bytes that its mask does not cover,
+ * as in 10.1/16. */
 static bool read_inet(struct kl_slice s, struct kl_inet *ret) {
     const char *slash = s.len > 0 ? memchr(s.ptr, '/', s.len) : NULL;
     struct kl_slice address = slash ? kl_slice(s.ptr, (size_t)(slash - s.ptr)) : s;
@@ -105,7 +107,8 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
-/* u8 family | u8 length of the mask | u8 whether it is a cidr | u8 size | the address */
+/* Address families in PostgreSQL's binary format, which is: u8 family | u8 mask length | u8 is_cidr | u8 size |
+ * address. */
 enum { FAMILY_V4 = 2, FAMILY_V6 = 3 };
 
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {

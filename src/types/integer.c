@@ -1,4 +1,4 @@
-/* SMALLINT, INT and BIGINT. */
+/* The SMALLINT, INT and BIGINT types. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -14,6 +14,7 @@ bool kl_int_fits(uint8_t id, int64_t v) {
     }
 }
 
+/* Parses a decimal integer with an optional sign and surrounding whitespace, and checks that it fits in t. */
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
@@ -33,7 +34,7 @@ static enum kl_rc parse(
         if (!kl_types__is_digit(s.ptr[i])) {
             return kl_types__bad_syntax(t.id, text, err);
         }
-        /* Counts downwards: the least number has no positive counterpart. */
+        /* Accumulate a negative value, because the minimum has no positive counterpart. */
         overflow |= __builtin_mul_overflow(v, 10, &v);
         overflow |= __builtin_sub_overflow(v, s.ptr[i] - '0', &v);
     }
@@ -66,7 +67,7 @@ size_t kl_types__i64_text(int64_t v, char *out) {
 
 static void to_text(const struct kl_val *v, struct kl_buf *out) { kl_buf_i64(out, v->i); }
 
-/* In quotes: a number of JavaScript's holds 53 bits. */
+/* Appends a BIGINT as a JSON string, because JavaScript numbers have only 53 bits of precision. */
 static void bigint_to_json(const struct kl_val *v, struct kl_buf *out) {
     char text[24] = {'"'};
     size_t n = 1 + kl_types__i64_text(v->i, text + 1);
@@ -74,18 +75,21 @@ static void bigint_to_json(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_append(out, text, n + 1);
 }
 
-/* The least BIGINT as a number would be the negation of one that is too large. */
+/* Appends an integer constant. The minimum BIGINT needs a cast, because as a literal it would negate a number that is
+ * out of range. */
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     v->i == INT64_MIN ? kl_types__cast_sql(v, "BIGINT", out) : to_text(v, out);
 }
 
+/* Casts a number to an integer type, with rounding and a range check. An explicit cast also accepts a boolean or a
+ * string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     int64_t i;
     if (kl_type_is_integer(v->type)) {
         i = v->i;
     } else if (v->type == KL_T_FLOAT || v->type == KL_T_DOUBLE) {
-        double d = rint(v->d); /* half to even */
+        double d = rint(v->d); /* rounds half to even */
         if (!(d >= -0x1p63 && d < 0x1p63)) {
             return kl_types__out_of_range(c->to.id, c->err);
         }
@@ -147,7 +151,8 @@ const struct kl_type_ops kl_types__INT = {.name = "integer",
     .to_sql = to_sql,
     .cast = cast};
 
-/* Columns give the narrower serials their own types: sql/command/ddl_column.c. */
+/* All serial spellings map to BIGINT here. For columns, sql/command/ddl_column.c gives the narrower serials their
+ * proper types. */
 const struct kl_type_ops kl_types__BIGINT = {.name = "bigint",
     .spellings = "bigint|int8|int64|serial|serial4|bigserial|serial8|smallserial|serial2",
     .is_key = true,

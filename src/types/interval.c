@@ -1,10 +1,12 @@
-/* Intervals: months, days and microseconds, kept apart because months and days differ in length.
+/* The INTERVAL type. Months, days and microseconds are stored separately, because months and days vary in length.
  *
- * Two notations are read. Words: '1 year 2 mons -3 days 04:05:06.7 ago', '1-2' (years-months), '3
- * 4:05' (days and a time), a bare number at the end is seconds. ISO 8601: 'P1Y2M3DT4H5M6.7S'. A
- * fraction spills into smaller fields by fixed rates, as in PostgreSQL: of a year into whole
- * months, of a month into days (30 to the month) and time, of a week or day into days and time. A
- * unit stands at most once. */
+ * Two notations are accepted. The verbose one includes '1 year 2 mons -3 days 04:05:06.7 ago', '1-2' (years-months) and
+ * '3 4:05' (days and a time), and a trailing number without a unit means seconds. The other is ISO 8601:
+ * 'P1Y2M3DT4H5M6.7S'.
+ *
+ * As in PostgreSQL, fractions carry into smaller fields at fixed rates: a fraction of a year into whole months, and a
+ * fraction of a month (30 days), week or day into days and time. In the verbose notation, each unit may appear only
+ * once. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -31,7 +33,7 @@ static const struct unit units[] = {
     {{"millennium", "millennia", "mil"}, IN_MONTHS, 12000},
 };
 
-#define SUBSECOND_BITS (1u << 0 | 1u << 1) /* by place in units[] */
+#define SUBSECOND_BITS (1u << 0 | 1u << 1) /* bit positions are indexes into units[] */
 #define SECOND_BIT (1u << 2)
 #define CLOCK_BITS (SUBSECOND_BITS | SECOND_BIT | 1u << 3 | 1u << 4)
 
@@ -39,12 +41,12 @@ enum { SYNTAX, RANGE, FINE };
 
 struct cursor {
     const char *p, *end;
-    uint32_t seen; /* bit per unit: none may come twice */
+    uint32_t seen; /* one bit per unit that has appeared, to reject duplicates */
 };
 struct amount {
     bool neg, has_sign, has_point;
-    int64_t whole;   /* with its sign: the least value has no positive counterpart */
-    double fraction; /* in [0, 1), without */
+    int64_t whole;   /* signed, because the minimum value has no positive counterpart */
+    double fraction; /* unsigned, in [0, 1) */
 };
 
 static void skip_spaces(struct cursor *c) {
@@ -71,6 +73,7 @@ static bool digits(struct cursor *c, bool neg, int64_t *ret) {
     return fits;
 }
 
+/* Parses a signed number with an optional fraction. Returns FINE, SYNTAX or RANGE. */
 static int amount(struct cursor *c, struct amount *ret) {
     *ret = (struct amount){0};
     if (c->p < c->end && (*c->p == '-' || *c->p == '+')) {
@@ -100,7 +103,8 @@ static int amount(struct cursor *c, struct amount *ret) {
 
 static bool add_i32(int32_t *to, int64_t v) { return !__builtin_add_overflow(*to, v, to); }
 
-/* The whole microseconds of fraction * scale; what is left rounds when it is more than a half. */
+/* Adds fraction * scale microseconds to iv, rounding away from zero if the remainder exceeds one half. Returns false on
+ * overflow. */
 static bool add_fraction_us(struct kl_interval *iv, double fraction, int64_t scale) {
     double v = fraction * (double)scale;
     int64_t us = (int64_t)v;
@@ -116,6 +120,7 @@ static bool add_fraction_days(struct kl_interval *iv, double fraction, int scale
     return add_i32(&iv->days, whole) && add_fraction_us(iv, v - whole, KL_US_PER_DAY);
 }
 
+/* Adds an amount of a unit to iv, carrying its fraction into smaller fields. Returns false on overflow. */
 static bool add(struct kl_interval *iv, const struct amount *a, const struct unit *u) {
     int64_t v;
     if (__builtin_mul_overflow(a->whole, u->factor, &v)) {
@@ -159,6 +164,7 @@ static const struct unit *unit_find(struct kl_slice word) {
     return NULL;
 }
 
+/* Returns the unit for an ISO 8601 designator in the date part or the time part, or NULL if it is not valid there. */
 static const struct unit *unit_of(char letter, bool in_time) {
     const char *name = NULL;
     switch (kl_types__lower(letter)) {
@@ -194,8 +200,8 @@ static struct kl_slice word(struct cursor *c) {
     return kl_slice(start, (size_t)(c->p - start));
 }
 
-/* A unit may stand once. A time of day is hours, minutes and seconds; seconds with a fraction take
- * up what is below. */
+/* Records that a unit has appeared, and returns false if it had appeared before. A time of day counts as hours, minutes
+ * and seconds, and fractional seconds also count as the smaller units. */
 static bool first_use(struct cursor *c, const struct unit *u, const struct amount *a) {
     uint32_t bit = UINT32_C(1) << (u - units);
     if (bit == SECOND_BIT && a->fraction > 0) {
@@ -213,10 +219,10 @@ static int add_unit(struct cursor *c, struct kl_interval *iv, const struct amoun
     return add(iv, a, u) ? FINE : RANGE;
 }
 
-/* [H]H:MM[:SS[.f]], the hours are in `hours` already. */
+/* Parses the rest of [H]H:MM[:SS[.f]] and adds the time to iv. The hours have already been read into `hours`. */
 static int clock_time(struct cursor *c, struct kl_interval *iv, const struct amount *hours) {
     struct amount minutes = {.neg = hours->neg}, seconds = {.neg = hours->neg};
-    c->p++; /* ':' */
+    c->p++; /* skip ':' */
     if (!at_digit(c)) {
         return SYNTAX;
     }
@@ -244,21 +250,22 @@ static int clock_time(struct cursor *c, struct kl_interval *iv, const struct amo
     return fits ? FINE : RANGE;
 }
 
-/* Y-M: years are in `years` already, the sign covers both. */
+/* Parses the rest of Y-M and adds it to iv. The years have already been read into `years`, whose sign applies to
+ * both. */
 static int year_month(struct cursor *c, struct kl_interval *iv, const struct amount *years) {
     struct amount months = {.neg = years->neg};
-    c->p++; /* '-' */
+    c->p++; /* skip '-' */
     if (!digits(c, months.neg, &months.whole) || !within(months.whole, 11)) {
         return RANGE;
     }
-    bool date = c->p < c->end && *c->p == '-'; /* a third number */
+    bool date = c->p < c->end && *c->p == '-'; /* a third number would make it a date */
     if (date || !first_use(c, unit_of('m', false), &months)) {
         return SYNTAX;
     }
     return add(iv, years, unit_of('y', false)) && add(iv, &months, unit_of('m', false)) ? FINE : RANGE;
 }
 
-/* Behind a number: the colon of a time or the unit of hours. */
+/* Returns true if the number just read is followed by the colon of a time or by the unit for hours. */
 static bool hours_follow(struct cursor *c) {
     if (c->p < c->end && *c->p == ':') {
         return true;
@@ -267,7 +274,7 @@ static bool hours_follow(struct cursor *c) {
     return at_letter(c) && unit_find(word(c)) == unit_of('h', true);
 }
 
-/* A number without a unit: days when a time or hours follow, seconds at the end. */
+/* Adds a number that has no unit. It means seconds at the end of the input, and days if a time or hours follow. */
 static int bare(struct cursor *c, struct kl_interval *iv, const struct amount *a) {
     struct cursor ahead = *c;
     if (ahead.p == ahead.end) {
@@ -280,6 +287,7 @@ static int bare(struct cursor *c, struct kl_interval *iv, const struct amount *a
     return add_unit(c, iv, a, unit_of('d', false));
 }
 
+/* Parses one field of the verbose notation and adds it to iv. Returns FINE, SYNTAX or RANGE. */
 static int field(struct cursor *c, struct kl_interval *iv) {
     struct amount a;
     int rc = amount(c, &a);
@@ -308,6 +316,7 @@ static bool negate(struct kl_interval *iv) {
            !__builtin_sub_overflow(0, iv->us, &iv->us);
 }
 
+/* Parses the verbose notation, with an optional leading '@' and trailing "ago". Returns FINE, SYNTAX or RANGE. */
 static int parse_words(struct cursor *c, struct kl_interval *ret) {
     bool any = false;
     if (c->p < c->end && *c->p == '@') {
@@ -330,6 +339,7 @@ static int parse_words(struct cursor *c, struct kl_interval *ret) {
     return any ? FINE : SYNTAX;
 }
 
+/* Parses the ISO 8601 notation, starting at its 'P'. Returns FINE, SYNTAX or RANGE. */
 static int parse_iso(struct cursor *c, struct kl_interval *ret) {
     bool in_time = false, any = false;
     for (c->p++; c->p < c->end; any = true) {
@@ -375,7 +385,7 @@ __int128 kl_types__interval_span(struct kl_interval iv) {
     return days * KL_US_PER_DAY + iv.us;
 }
 
-/* ---- the type ---- */
+/* ---- type operations ---- */
 
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
@@ -391,7 +401,7 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_append(out, text, kl_types__interval_text(v->iv, text));
 }
 
-/* Three plain units, which every dialect reads alike. */
+/* Appends an interval constant in months, days and microseconds, which all SQL dialects interpret in the same way. */
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_printf(out, "INTERVAL '%d months %d days %lld microseconds'", v->iv.months, v->iv.days, (long long)v->iv.us);
 }

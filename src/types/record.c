@@ -1,4 +1,4 @@
-/* Values of all types in records: by how they lie in memory. */
+/* Encodes and decodes values in stored records, according to their physical representation. */
 #include "types/internal.h"
 
 void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {

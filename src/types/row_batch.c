@@ -1,4 +1,4 @@
-/* Cells of column vectors: see row_batch.h. */
+/* Stores values in the cells of column vectors. See row_batch.h. */
 #include "types/row_batch.h"
 
 enum kl_cell_form kl_cell_form_of(uint8_t type) {

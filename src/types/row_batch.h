@@ -1,5 +1,5 @@
-/* Rows by the thousand, column by column: what a source gives to readers that would spend most of their time on a call
- * for each row. */
+/* Batches of up to 1024 rows in columnar form. A source provides them to readers for which a call per row would take
+ * most of the time. */
 #ifndef KL_TYPES_ROW_BATCH_H
 #define KL_TYPES_ROW_BATCH_H
 
@@ -9,13 +9,13 @@
 #define KL_CELL_INLINE 12
 
 enum kl_cell_form {
-    KL_CELL_INT, /* booleans and temporal values too */
+    KL_CELL_INT, /* also used for booleans and temporal values */
     KL_CELL_REAL,
-    KL_CELL_DECIMAL, /* at the scale of the type */
+    KL_CELL_DECIMAL, /* unscaled, at the scale of the column's type */
     KL_CELL_BYTES,
 };
-/* Short bytes stand in the cell, with zeros behind them. Of longer ones it has the first four, and where all are.
- * DuckDB's strings have the same layout. */
+/* A string cell with the same layout as DuckDB's strings. Up to 12 bytes are stored inline and padded with zeros. For a
+ * longer string, the cell holds the first four bytes and a pointer to the whole string. */
 union kl_bytes_cell {
     struct {
         uint32_t len;
@@ -26,11 +26,11 @@ union kl_bytes_cell {
         const char *ptr;
     };
 };
-/* The values of one column. The cell of a NULL is zero. */
+/* The values of one column in a batch. The cell of a NULL value is zeroed. */
 struct kl_column_vector {
     struct kl_type type;
     enum kl_cell_form form;
-    bool *nulls; /* NULL: it has none */
+    bool *nulls; /* one flag per cell, or NULL if the column has no NULL values */
     union {
         void *cells;
         int64_t *ints;
@@ -41,28 +41,33 @@ struct kl_column_vector {
 };
 
 struct kl_row_batch {
-    /* Where its rows are in the vectors, in the order of the scan. There may be none. The reader may strike some out.
-     * Other cells are no rows of the scan, and nobody may look at them. */
+    /* The selection vector: positions of the batch's rows in the column vectors, in scan order. It may be empty, and
+     * the reader may remove entries. Cells at other positions are not part of the scan and must not be read. */
     uint16_t rows[KL_BATCH_ROWS];
     size_t n;
-    /* The vector of a slot. It may have to be made first, which is worth it if most rows are read, or read again. */
+    /* Returns the column vector for a slot. The vector may have to be built first, which pays off if most rows are
+     * read, or are read repeatedly. */
     enum kl_rc (*vector)(struct kl_row_batch *b, size_t slot, const struct kl_column_vector **ret, struct kl_err *err);
-    /* Fills row[from..to) of the row at a place, without vectors. */
+    /* Decodes the slots [from, to) of the row at position `at` into `row`, without building vectors. */
     enum kl_rc (*fill)(
         struct kl_row_batch *b, size_t at, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
 };
 
+/* Returns the form in which vectors store values of a column type. */
 enum kl_cell_form kl_cell_form_of(uint8_t type);
+/* Returns the size of one cell in bytes. */
 static inline size_t kl_cell_size(enum kl_cell_form form) { return form <= KL_CELL_REAL ? 8 : 16; }
-/* A cell that holds these bytes, or borrows them. */
+/* Returns a cell for a string. A short string is copied, and a longer one is borrowed. */
 union kl_bytes_cell kl_bytes_cell(struct kl_slice s);
+/* Returns the bytes of a string cell. The result may point into the cell. */
 static inline struct kl_slice kl_cell_slice(const union kl_bytes_cell *c) {
     return kl_slice(c->len <= KL_CELL_INLINE ? c->inlined : c->ptr, c->len);
 }
-/* Writes a value that is not NULL; the cell may borrow what the value does. False: it is no value of the type. */
+/* Stores a non-NULL value at position `at`. The cell may borrow the value's bytes. Returns false if the value is not
+ * valid for the vector's type. */
 bool kl_column_vector_set(struct kl_column_vector *v, size_t at, const struct kl_val *val);
 
-/* Borrows from the vector. */
+/* Reads the value at position `at`. The result borrows from the vector. */
 static inline void kl_column_vector_get(const struct kl_column_vector *v, size_t at, struct kl_val *ret) {
     *ret = (struct kl_val){.type = v->type.id};
     if (v->nulls != NULL && v->nulls[at]) {

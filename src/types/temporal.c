@@ -1,4 +1,5 @@
-/* TIMESTAMP, DATETIME, DATE and TIME. Text: temporal_parse.c, temporal_text.c. */
+/* The TIMESTAMP, DATETIME, DATE and TIME types. They are parsed in temporal_parse.c and formatted in
+ * temporal_text.c. */
 #include "types/internal.h"
 
 static enum kl_rc parse(
@@ -19,7 +20,7 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_puts(out, v->type == KL_T_DATETIME ? "+00" : "");
 }
 
-/* Days, or microseconds. */
+/* Appends the value as a JSON number: days for DATE, and microseconds for the other types. */
 static void to_json(const struct kl_val *v, struct kl_buf *out) { kl_buf_i64(out, v->i); }
 
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
@@ -37,6 +38,8 @@ static enum kl_rc give(const struct kl_types__cast *c, int64_t i, struct kl_val 
     return KL_OK;
 }
 
+/* Casts an integer, or a temporal value that contains the required part, to a temporal type. An explicit cast also
+ * accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     uint8_t from = v->type, to = c->to.id;
@@ -59,7 +62,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return kl_types__parse_explicit(c, ret);
 }
 
-/* PostgreSQL counts from 2000-01-01. */
+/* Returns the epoch of PostgreSQL's binary format (2000-01-01) in the type's unit, or 0 for TIME. */
 static int64_t binary_epoch(uint8_t id) {
     const int64_t days = 10957;
     return id == KL_T_TIME ? 0 : id == KL_T_DATE ? days : days * KL_US_PER_DAY;

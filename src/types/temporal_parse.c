@@ -1,22 +1,22 @@
-/* Reads dates, times and timestamps: 'YYYY-MM-DD[( |T)HH:MM[:SS[.ffffff]]][Z|±HH[:MM]]', 'YYYYMMDD'
- * and the words now, today, tomorrow, yesterday, epoch.
+/* Parses dates, times and timestamps: 'YYYY-MM-DD[( |T)HH:MM[:SS[.ffffff]]][Z|±HH[:MM]]', 'YYYYMMDD', and the words
+ * now, today, tomorrow, yesterday and epoch.
  *
- * A zone moves a TIMESTAMP and a DATETIME to UTC, because HTTP clients send ISO strings for both types.
- * For PostgreSQL clients, kl_timestamp_without_zone first removes the zone of a TIMESTAMP. A DATE and a TIME are
- * read as written and their zone is only checked. Years 0001 to 9999. One cursor over the text; the
- * first step that fails ends the reading. */
+ * A time zone converts both TIMESTAMP and DATETIME to UTC, because HTTP clients send ISO strings for both types. For
+ * PostgreSQL clients, kl_timestamp_without_zone first removes the zone of a TIMESTAMP. For DATE and TIME, the zone is
+ * validated but ignored. Years range from 0001 to 9999. The parser makes one pass and stops at the first error. */
 #include "types/internal.h"
 
 struct cursor {
     const char *p, *end;
 };
 
-/* What a text holds; of_day may be a full day (24:00:00) or, at a leap second, one second more. */
+/* The parsed fields of a date and time. of_day_us may be a full day (24:00:00), or one second more for a leap
+ * second. */
 struct parts {
     bool has_date, has_time, out_of_range;
     int year, month, day;
-    int64_t of_day_us, zone_us; /* zone: east of UTC is positive */
-    const char *zone_start;     /* the end of the date and time in the string */
+    int64_t of_day_us, zone_us; /* zone_us is positive east of UTC */
+    const char *zone_start;     /* position in the string where the date and time end */
 };
 
 static void skip_spaces(struct cursor *c) {
@@ -33,7 +33,7 @@ static bool take(struct cursor *c, char want) {
     return false;
 }
 
-/* min to max digits */
+/* Reads up to `max` digits as a number. Returns false if there are fewer than `min`. */
 static bool number(struct cursor *c, int min, int max, int *ret) {
     int n = 0, v = 0;
     for (; n < max && c->p < c->end && kl_types__is_digit(*c->p); n++) {
@@ -45,7 +45,8 @@ static bool number(struct cursor *c, int min, int max, int *ret) {
 
 static bool more_digits(const struct cursor *c) { return c->p < c->end && kl_types__is_digit(*c->p); }
 
-/* Digits behind the sixth round to the nearest microsecond. */
+/* Parses fractional seconds and adds them to *us, rounded to the nearest microsecond. Returns false if there are no
+ * digits. */
 static bool fraction(struct cursor *c, int64_t *us) {
     if (!more_digits(c)) {
         return false;
@@ -66,7 +67,7 @@ static bool fraction(struct cursor *c, int64_t *us) {
     return true;
 }
 
-/* H[H]:M[M][:S[S][.f]] */
+/* Parses a time of day of the form H[H]:M[M][:S[S][.f]]. */
 static bool clock_time(struct cursor *c, struct parts *ret) {
     int h, m, s = 0;
     int64_t us = 0;
@@ -99,7 +100,7 @@ static bool zone_word(struct cursor *c) {
     return false;
 }
 
-/* [Z | UTC | ±HH[[:]MM]]; nothing is UTC */
+/* Parses an optional time zone (Z, UTC or ±HH[[:]MM]) at the end of the input. The default is UTC. */
 static bool zone(struct cursor *c, struct parts *ret) {
     ret->zone_start = c->p;
     skip_spaces(c);
@@ -120,7 +121,7 @@ static bool zone(struct cursor *c, struct parts *ret) {
     return c->p == c->end;
 }
 
-/* YYYY-M[M]-D[D] or YYYYMMDD */
+/* Parses a date of the form YYYY-M[M]-D[D] or YYYYMMDD. */
 static bool calendar_date(struct cursor *c, struct parts *ret) {
     if (!number(c, 4, 4, &ret->year)) {
         return false;
@@ -135,6 +136,7 @@ static bool calendar_date(struct cursor *c, struct parts *ret) {
     return true;
 }
 
+/* Parses a date, a time or both, followed by an optional time zone. Returns false on a syntax error. */
 static bool scan(struct kl_slice s, struct parts *ret) {
     struct cursor c = {s.ptr, s.ptr + s.len};
     *ret = (struct parts){0};
@@ -169,7 +171,7 @@ struct kl_slice kl_timestamp_without_zone(struct kl_slice text) {
     return kl_slice(s.ptr, (size_t)(parts.zone_start - s.ptr));
 }
 
-/* now, today, … as microseconds since the epoch */
+/* Converts a special word such as "now" or "today" to microseconds since 1970. Returns false for any other string. */
 static bool special_word(struct kl_slice s, int64_t *ret) {
     int64_t now = kl_clock_wall_us();
     int64_t today = kl_floor_div(now, KL_US_PER_DAY) * KL_US_PER_DAY;
@@ -189,6 +191,7 @@ static bool special_word(struct kl_slice s, int64_t *ret) {
     return true;
 }
 
+/* Parses input that does not start with a digit, such as "now" or "allballs", as a value of type `id`. */
 static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text, int64_t *ret, struct kl_err *err) {
     int64_t us;
     bool sign = s.ptr[0] == '-' || s.ptr[0] == '+';

@@ -1,6 +1,5 @@
-/* Text of dates, times, timestamps and intervals as PostgreSQL prints them (ISO style): 2026-01-01
- * 10:00:00.5. The fraction is cut behind its last digit that is not zero. Two digits at a time from
- * arithmetic: no printf. */
+/* Formats dates, times, timestamps and intervals as PostgreSQL does in ISO style, such as 2026-01-01 10:00:00.5.
+ * Trailing zeros of the fraction are omitted. Digits are computed two at a time, without printf. */
 #include "types/internal.h"
 
 static char *put2(char *p, int v) {
@@ -9,7 +8,7 @@ static char *put2(char *p, int v) {
     return p;
 }
 
-/* .ffffff without trailing zeros; nothing for 0 */
+/* Writes fractional seconds as .ffffff without trailing zeros, or nothing if they are 0. Returns the new end. */
 static char *put_fraction(char *p, int us) {
     if (us == 0) {
         return p;
@@ -26,7 +25,7 @@ size_t kl_types__date_text(int32_t days, char *out) {
     int y, m, d;
     kl_date_to_ymd(days, &y, &m, &d);
     char *p = out;
-    if (y < 0) { /* only from bytes that no writer of ours makes; must not write out of bounds */
+    if (y < 0) { /* possible only with corrupt data, but must not cause an out-of-bounds write */
         *p++ = '-';
         y = -y;
     }
@@ -63,8 +62,8 @@ size_t kl_types__timestamp_text(int64_t us, char *out) {
     return n + kl_types__time_text(kl_types__of_day(us), out + n);
 }
 
-/* One of "1 year", "-2 mons": a plus sign where the part before was negative and this one is not.
- */
+/* Writes one nonzero interval field, such as "1 year" or "-2 mons". A positive field gets a plus sign if the previous
+ * one was negative. */
 static char *put_part(char *p, const char *start, int64_t v, const char *unit, bool *before_negative) {
     if (v == 0) {
         return p;

@@ -1,4 +1,5 @@
-/* TEXT, and what is text of a certain form: JSON and FILE. Values borrow from what was read. */
+/* The TEXT type, and the types that are text in a particular format: JSON and FILE. Parsed values borrow from the
+ * input. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -31,7 +32,7 @@ static void json_to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_puts(out, " AS JSON)");
 }
 
-/* Of BYTES and EMBEDDING by an explicit cast alone. */
+/* Casts a value to TEXT. BYTES and EMBEDDING require an explicit cast. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     uint8_t from = c->v->type;
     if (kl_type_is_text(from)) {
@@ -99,7 +100,7 @@ const struct kl_type_ops kl_types__FILE = {.name = "file",
     .to_sql = to_sql,
     .cast = cast_file};
 
-/* ---- a literal, before it meets another type ---- */
+/* ---- untyped literals ---- */
 
 static enum kl_rc parse_open(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {

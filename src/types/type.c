@@ -1,5 +1,5 @@
-/* The table of all types, and the messages that they share. A value that is quoted is cut, so that a megabyte of text
- * does not push the rest out of the message. */
+/* The table of all types, and the error messages that they share. Quoted values are truncated, so that a long value
+ * does not push out the rest of the message. */
 #include "types/internal.h"
 
 #define EXCERPT_BYTES 120
@@ -24,7 +24,7 @@ enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err 
     kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s%s\"", kl_type_ops(id)->name, KL_FMT(cut),
         cut.len < text.len ? "..." : "");
     if (err && (kl_type_is_temporal(id) || id == KL_T_INTERVAL)) {
-        err->cause = "invalid datetime format"; /* which has a SQLSTATE of its own */
+        err->cause = "invalid datetime format"; /* selects SQLSTATE 22007 */
     }
     return KL_E_TYPE;
 }

@@ -1,9 +1,12 @@
-/* The type in which two operands meet. Integers widen; a decimal takes in an integer by growing in
- * front of the point; any float among them makes DOUBLE, so that no operand loses digits it had to
- * FLOAT. Text-like types meet as TEXT, points in time as the finer one. KL_T_NULL, the type of a
- * bare NULL and of an open literal, gives way to all. */
+/* Determines the common type of two operands.
+ *
+ * Integers widen to the larger type. A decimal combined with an integer gains digits before the point. A float combined
+ * with another number type yields DOUBLE, so that no operand loses digits to FLOAT. String-like types combine to TEXT,
+ * and points in time to the more precise type. KL_T_NULL, the type of a bare NULL and of an untyped literal, takes the
+ * other operand's type. */
 #include "types/internal.h"
 
+/* Returns the rank of a type among the integers or among the points in time. The higher rank is the common type. */
 static int rank(uint8_t id) {
     switch (id) {
     case KL_T_SMALLINT:
@@ -23,7 +26,7 @@ static int rank(uint8_t id) {
     }
 }
 
-/* An integer as the decimal that holds all its values. */
+/* Converts an integer type to the DECIMAL type that holds all its values. Returns a DECIMAL type unchanged. */
 static struct kl_type as_decimal(struct kl_type t) {
     static const uint8_t digits[] = {0, 5, 10, 19};
     if (t.id != KL_T_DECIMAL) {
@@ -35,7 +38,7 @@ static struct kl_type as_decimal(struct kl_type t) {
 static struct kl_type common_decimal(struct kl_type a, struct kl_type b) {
     a = as_decimal(a);
     b = as_decimal(b);
-    if (a.precision == 0 || b.precision == 0) { /* any scale */
+    if (a.precision == 0 || b.precision == 0) { /* a precision of 0 means any scale */
         return KL_TYPE(DECIMAL);
     }
     int scale = KL_MAX(a.scale, b.scale);

@@ -1,10 +1,8 @@
-/* Names of types: the spellings of DDL and casts, and the two forms in which a type is shown (SQL
- * and JSON).
+/* Type names: parses the spellings in DDL and casts, and formats types as SQL and as JSON.
  *
- * A written name is split into its words in lower case and its modifiers: "timestamp(3) with time
- * zone" is the words "timestamp with time zone" and the one modifier "3". Each type lists its
- * spellings. Lengths and precisions of other types than DECIMAL, EMBEDDING and FLOAT are read and
- * dropped: no type here has a length. */
+ * A name is split into lowercase words and modifiers. For example, "timestamp(3) with time zone" has the words
+ * "timestamp with time zone" and the modifier "3". Each type lists its spellings. Modifiers of types other than
+ * DECIMAL, EMBEDDING and FLOAT are parsed and ignored, because no type has a length. */
 #include "types/internal.h"
 #include "base/json.h"
 
@@ -14,10 +12,10 @@
 struct written {
     char words[NAME_MAX_BYTES + 1];
     struct kl_slice mods[2];
-    int mod_count; /* may exceed the two that are kept */
+    int mod_count; /* number of modifiers; only the first two are stored */
 };
 
-/* How a column's type is shown, in SQL and in JSON. */
+/* The names of each type in SQL and in JSON. */
 static const struct {
     uint8_t id;
     const char *sql, *json;
@@ -43,18 +41,18 @@ const char *kl_types__sql_name(uint8_t id) {
             return shown[i].sql;
         }
     }
-    return "TEXT"; /* a bare NULL */
+    return "TEXT"; /* the type of a bare NULL is shown as TEXT */
 }
 
-/* ---- reading a written name ---- */
+/* ---- parsing SQL names ---- */
 
 static enum kl_rc unsupported(struct kl_slice name, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(name), cut = kl_utf8_cut(s, 100);
     return kl_fail(err, KL_E_INVALID_SQL, "Unsupported data type: %.*s", KL_FMT(cut));
 }
 
-/* The modifiers between one pair of parentheses; false when it does not close. Quotes may hold
- * anything (ENUM('a,b')). */
+/* Parses the modifiers up to the closing parenthesis, and returns false if that is missing. Quoted text may contain any
+ * character, as in ENUM('a,b'). */
 static bool split_mods(const char **p, const char *end, struct written *w) {
     const char *start = *p;
     for (bool quoted = false; *p < end; (*p)++) {
@@ -75,8 +73,8 @@ static bool split_mods(const char **p, const char *end, struct written *w) {
     return false;
 }
 
-/* Words joined by one space. What stands in angle brackets (ARRAY<INT>, STRUCT<…>) ends the name.
- */
+/* Splits a type name into modifiers and lowercase words, which are joined by single spaces. Everything from '<' on is
+ * ignored, as in ARRAY<INT> or STRUCT<…>. Returns false if the name is malformed or too long. */
 static bool split(struct kl_slice name, struct written *w) {
     const char *p = name.ptr, *end = name.ptr + name.len;
     size_t n = 0;
@@ -109,6 +107,7 @@ static bool mod_number(struct kl_slice mod, int64_t *ret) {
     return mod.len > 0 && mod.len < 10 && kl_types__is_digit(mod.ptr[0]) && kl_parse_i64(mod, ret);
 }
 
+/* Builds an EMBEDDING type from its dimension modifier, which is required. */
 static enum kl_rc embedding(const struct written *w, struct kl_type *ret, struct kl_err *err) {
     int64_t dim;
     if (w->mod_count != 1) {
@@ -149,7 +148,7 @@ static bool ends_with(struct kl_slice s, struct kl_slice tail) {
     return s.len >= tail.len && memcmp(s.ptr + s.len - tail.len, tail.ptr, tail.len) == 0;
 }
 
-/* Whether "bigint|int8" has "int8". */
+/* Returns true if `name` is one of the entries in a list such as "bigint|int8". */
 static bool is_listed(const char *list, struct kl_slice name) {
     for (;; list++) {
         size_t n = strcspn(list, "|");
@@ -192,7 +191,7 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
         return embedding(&w, ret, err);
     case KL_T_DECIMAL:
         return decimal(&w, ret, err);
-    case KL_T_FLOAT: /* FLOAT(p) counts bits */
+    case KL_T_FLOAT: /* in FLOAT(p), p is the precision in bits */
         id = w.mod_count == 1 && mod_number(w.mods[0], &bits) && bits > 24 ? KL_T_DOUBLE : KL_T_FLOAT;
         break;
     default:
@@ -202,7 +201,7 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
     return KL_OK;
 }
 
-/* ---- showing ---- */
+/* ---- formatting ---- */
 
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
     if (t.id == KL_T_DECIMAL) {
@@ -222,8 +221,7 @@ void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
 
 void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
     if (t.id == KL_T_DECIMAL) {
-        /* Without a declared precision: the widest, so that strict clients find numbers they
-         * accept. */
+        /* If no precision is declared, report the maximum, so that strict clients receive numbers that they accept. */
         unsigned precision = t.precision ? t.precision : 38, scale = t.precision ? t.scale : 10;
         kl_buf_printf(out, "{\"Decimal\":{\"precision\":%u,\"scale\":%u}}", precision, scale);
         return;
@@ -237,7 +235,7 @@ void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
     kl_buf_putc(out, '"');
 }
 
-/* ---- reading the JSON form ---- */
+/* ---- parsing the JSON form ---- */
 
 enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret) {
     struct kl_slice decimal = kl_json_member(json, KL_S("Decimal"));

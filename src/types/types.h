@@ -1,17 +1,19 @@
-/* The data types of KalamDB (api/types.def), their values, and how a value becomes text, JSON, bytes and another type.
+/* KalamDB's data types (api/types.def), their values, and conversions of values to text, JSON, bytes and other types.
  *
- * struct kl_val is one cell: 24 bytes, passed by pointer or in arrays. Text-like payloads are borrowed slices; whoever
- * hands out a value says what they borrow from (a row's bytes, an arena). Temporal values: TIMESTAMP, DATETIME and
- * TIME in microseconds, DATE in days since 1970-01-01, INTERVAL in months, days and microseconds, as in PostgreSQL.
+ * struct kl_val is one value. It has 24 bytes, and is passed by pointer or in arrays. String-like payloads are
+ * borrowed, and a function that returns a value documents what it borrows from, such as a row's bytes or an arena.
+ * TIMESTAMP, DATETIME and TIME are in microseconds, and DATE is in days since 1970-01-01. INTERVAL has months, days and
+ * microseconds, as in PostgreSQL.
  *
- * Payload: b, i, d, dec (scale in the val) or s, as enum kl_repr says. INTERVAL has iv, and is no type of columns. */
+ * The type's enum kl_repr determines which member holds the payload: b, i, d, dec (with `scale`) or s. INTERVAL uses
+ * iv, and cannot be the type of a column. */
 #ifndef KL_TYPES_H
 #define KL_TYPES_H
 
 #include "base/base.h"
 
 enum kl_type_id {
-    KL_T_NULL = 0, /* the type of a bare NULL, and of a quoted literal before it meets another type */
+    KL_T_NULL = 0, /* the type of a bare NULL, and of a quoted literal whose type is not resolved yet */
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) KL_T_##name = number,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
@@ -21,10 +23,10 @@ enum kl_type_id {
 
 struct kl_type {
     uint8_t id;        /* enum kl_type_id */
-    uint8_t precision; /* DECIMAL 1..38; 0 in expressions: any scale */
-    uint8_t scale;     /* DECIMAL 0..precision */
-    uint8_t pg;        /* what PostgreSQL's clients see it as: pg_type.h */
-    uint16_t dim;      /* EMBEDDING 1..8192; 0 in expressions: any */
+    uint8_t precision; /* for DECIMAL, 1 to 38; in expressions, 0 allows any scale */
+    uint8_t scale;     /* for DECIMAL, 0 to precision */
+    uint8_t pg;        /* the type that PostgreSQL clients see; see pg_type.h */
+    uint16_t dim;      /* for EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
 };
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
 
@@ -34,11 +36,12 @@ struct kl_interval {
 };
 
 struct kl_val {
-    uint8_t type; /* enum kl_type_id; for a NULL the type it is a NULL of */
+    uint8_t type; /* enum kl_type_id; a NULL value has a type too */
     bool null;
-    uint8_t scale; /* DECIMAL; of a text or NULL whose type is open: the array that it holds (pg_type.h), or 0 */
-    uint8_t flags; /* KL_VAL_UNKNOWN, KL_VAL_ABSENT, KL_VAL_JSON_STRING */
-    uint32_t len;  /* of s */
+    /* Scale of a DECIMAL. For an untyped string or NULL, the PostgreSQL array type that it holds (pg_type.h), or 0. */
+    uint8_t scale;
+    uint8_t flags; /* a combination of the KL_VAL_* flags */
+    uint32_t len;  /* length of s in bytes */
     union {
         bool b;
         int64_t i;
@@ -51,28 +54,43 @@ struct kl_val {
         struct kl_interval iv;
     };
 };
-/* A TEXT whose type is still open: a quoted literal or string parameter. It takes the type of what it meets. */
+/* Marks a TEXT value as untyped: a quoted literal or string parameter that takes its type from the context. */
 #define KL_VAL_UNKNOWN 1
-/* With null: no value was given, and the column has its default. Only in rows that COPY gives to INSERT. */
+/* Marks a NULL as an omitted value, so that the column's default applies. Used only in rows that COPY passes to
+ * INSERT. */
 #define KL_VAL_ABSENT 2
-/* With KL_VAL_UNKNOWN: assigned to a JSON column the text becomes a JSON string. Else it must be JSON text. */
+/* Used with KL_VAL_UNKNOWN: assigning the string to a JSON column produces a JSON string. Without this flag, the string
+ * must be valid JSON. */
 #define KL_VAL_JSON_STRING 4
-/* A string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of converting to UTC. */
+/* Marks a string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of converting to
+ * UTC. */
 #define KL_VAL_IGNORE_ZONE 8
 
+/* Returns a NULL of the given type. */
 static inline struct kl_val kl_val_null(uint8_t type) { return (struct kl_val){.type = type, .null = true}; }
+/* Returns a BOOLEAN value. */
 static inline struct kl_val kl_val_bool(bool b) { return (struct kl_val){.type = KL_T_BOOLEAN, .b = b}; }
+/* Returns a value of an integer or temporal type, without checking its range. */
 static inline struct kl_val kl_val_int(uint8_t type, int64_t i) { return (struct kl_val){.type = type, .i = i}; }
+/* Returns a BIGINT value. */
 static inline struct kl_val kl_val_i64(int64_t i) { return kl_val_int(KL_T_BIGINT, i); }
+/* Returns a DOUBLE value. */
 static inline struct kl_val kl_val_double(double d) { return (struct kl_val){.type = KL_T_DOUBLE, .d = d}; }
+/* Returns a value of a string-like type that borrows the bytes of s. */
 static inline struct kl_val kl_val_str(uint8_t type, struct kl_slice s) {
     return (struct kl_val){.type = type, .len = (uint32_t)s.len, .s = s.ptr};
 }
+
+/* Returns a TEXT value that borrows the bytes of s. */
 static inline struct kl_val kl_val_text(struct kl_slice s) { return kl_val_str(KL_T_TEXT, s); }
+/* Returns the bytes of a string-like value. */
 static inline struct kl_slice kl_val_slice(const struct kl_val *v) { return kl_slice(v->s, v->len); }
+/* Returns the unscaled integer of a DECIMAL value. */
 static inline __int128 kl_val_dec(const struct kl_val *v) {
     return (__int128)((unsigned __int128)(uint64_t)v->dec.hi << 64 | v->dec.lo);
 }
+
+/* Returns the DECIMAL value unscaled / 10^scale. */
 static inline struct kl_val kl_val_decimal(__int128 unscaled, uint8_t scale) {
     struct kl_val v = {.type = KL_T_DECIMAL, .scale = scale};
     v.dec.lo = (uint64_t)unscaled;
@@ -80,11 +98,11 @@ static inline struct kl_val kl_val_decimal(__int128 unscaled, uint8_t scale) {
     return v;
 }
 
-/* ---- what a type is ---- */
-/* How its values lie in memory and in files. Whoever stores values or hands them on has a case for each of these, and
- * none for a type. */
+/* ---- type descriptions ---- */
+/* The physical representation of a type's values in memory and in files. Code that stores or transfers values switches
+ * on the representation, never on the type. */
 enum kl_repr {
-    KL_REPR_NONE, /* NULL, INTERVAL: no column has them */
+    KL_REPR_NONE, /* NULL and INTERVAL, which are not column types */
     KL_REPR_BOOL,
     KL_REPR_INT16,
     KL_REPR_INT32,
@@ -92,157 +110,199 @@ enum kl_repr {
     KL_REPR_FLOAT32,
     KL_REPR_FLOAT64,
     KL_REPR_DECIMAL,
-    KL_REPR_TEXT,   /* s, UTF-8 */
-    KL_REPR_BYTES,  /* s */
-    KL_REPR_UUID,   /* s, always 16 bytes */
-    KL_REPR_FLOATS, /* s, a float32 for each dimension */
+    KL_REPR_TEXT,   /* UTF-8 in s */
+    KL_REPR_BYTES,  /* arbitrary bytes in s */
+    KL_REPR_UUID,   /* exactly 16 bytes in s */
+    KL_REPR_FLOATS, /* one float32 per dimension in s */
 };
 
 struct kl_types__cast;
-/* A type: each is described in its family's file (integer.c, text.c, ...). Functions get values that are not NULL. */
+/* The properties and operations of a type, defined in the file for its family (integer.c, text.c, ...). The functions
+ * never receive NULL values. */
 struct kl_type_ops {
-    const char *name;      /* in messages, and of pg_typeof: "bigint" */
-    const char *spellings; /* in DDL and casts, in lower case: "bigint|int8" */
-    bool is_key;           /* for primary keys and indexes: equal values have equal bytes, which are in order */
-    char letter[2];        /* stands for the type in signatures of SQL functions (sql/func/func.def) */
+    const char *name;      /* name in messages and in the result of pg_typeof, such as "bigint" */
+    const char *spellings; /* lowercase names that DDL and casts accept, such as "bigint|int8" */
+    /* Usable in primary keys and indexes: equal values have equal bytes, and the bytes sort in value order. */
+    bool is_key;
+    char letter[2]; /* the type's code in the signatures of SQL functions (sql/func/func.def) */
     enum kl_rc (*parse)(
         struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     void (*to_text)(const struct kl_val *v, struct kl_buf *out);
-    void (*to_json)(const struct kl_val *v, struct kl_buf *out); /* NULL: its text in quotes */
-    void (*to_sql)(const struct kl_val *v, struct kl_buf *out);  /* NULL: CAST('text' AS TYPE) */
-    /* PostgreSQL's binary form. from_binary leaves a reader that has failed, or is not at its end, to its caller. */
+    void (*to_json)(const struct kl_val *v, struct kl_buf *out); /* if NULL, the text form is quoted */
+    void (*to_sql)(const struct kl_val *v, struct kl_buf *out);  /* if NULL, CAST('text' AS TYPE) is used */
+    /* Conversions to and from PostgreSQL's binary format. The caller of from_binary checks that the reader has not
+     * failed and has consumed all input. */
     void (*to_binary)(const struct kl_val *v, struct kl_buf *out);
     enum kl_rc (*from_binary)(
         struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-    /* From another type. NULL: from TEXT alone, which is read. */
+    /* Casts a value of another type to this type. If this pointer is NULL, only TEXT can be cast, by parsing it. */
     enum kl_rc (*cast)(const struct kl_types__cast *c, struct kl_val *ret);
 };
 extern const struct kl_type_ops *const kl_types__all[KL_T_LIMIT];
-/* That of KL_T_NULL for a number that is no type's. */
+/* Returns the operations of a type, or those of KL_T_NULL if the ID is invalid. */
 static inline const struct kl_type_ops *kl_type_ops(uint8_t id) {
     return kl_types__all[id < KL_T_LIMIT && kl_types__all[id] ? id : KL_T_NULL];
 }
 extern const uint8_t kl_types__repr[UINT8_MAX + 1];
+/* Returns the physical representation of a type. */
 static inline enum kl_repr kl_type_repr(uint8_t id) { return (enum kl_repr)kl_types__repr[id]; }
 
+/* Returns true for SMALLINT, INT and BIGINT. */
 static inline bool kl_type_is_integer(uint8_t id) { return id == KL_T_SMALLINT || id == KL_T_INT || id == KL_T_BIGINT; }
+/* Returns true for FLOAT and DOUBLE. */
 static inline bool kl_type_is_float(uint8_t id) { return id == KL_T_FLOAT || id == KL_T_DOUBLE; }
+/* Returns true for the integer and floating-point types and DECIMAL. */
 static inline bool kl_type_is_number(uint8_t id) {
     return kl_type_is_integer(id) || kl_type_is_float(id) || id == KL_T_DECIMAL;
 }
+
+/* Returns true for TEXT, JSON and FILE. */
 static inline bool kl_type_is_text(uint8_t id) { return id == KL_T_TEXT || id == KL_T_JSON || id == KL_T_FILE; }
-/* A point in time. */
+/* Returns true for the types that denote a point in time: DATE, TIMESTAMP and DATETIME. */
 static inline bool kl_type_is_point(uint8_t id) {
     return id == KL_T_DATE || id == KL_T_TIMESTAMP || id == KL_T_DATETIME;
 }
+
+/* Returns true for DATE, TIME, TIMESTAMP and DATETIME, but not for INTERVAL. */
 static inline bool kl_type_is_temporal(uint8_t id) { return kl_type_is_point(id) || id == KL_T_TIME; }
-/* The payload is s, of any length. */
+/* Returns true if the type's payload is a variable-length string in s. */
 static inline bool kl_type_is_varlen(uint8_t id) {
     return kl_type_repr(id) == KL_REPR_TEXT || kl_type_repr(id) == KL_REPR_BYTES;
 }
-/* Bytes outside the value that it borrows. */
+/* Returns the number of bytes outside the struct that a value refers to. */
 static inline uint32_t kl_val_borrowed(const struct kl_val *v) {
     return !v->null && kl_type_repr(v->type) >= KL_REPR_TEXT ? v->len : 0;
 }
-bool kl_int_fits(uint8_t id, int64_t v);      /* into such an integer */
-bool kl_temporal_fits(uint8_t id, int64_t v); /* years 1 to 9999, or a time of day; false for other types */
+bool kl_int_fits(uint8_t id, int64_t v); /* Returns true if v is in the range of the integer type `id`. */
+/* Returns true if v is in the range of the temporal type `id`: years 1 to 9999, or a time of day. Returns false for
+ * other types. */
+bool kl_temporal_fits(uint8_t id, int64_t v);
 
 /* ---- names ---- */
-/* A type name as written in DDL or a cast, any case, with its modifiers: "varchar(20)", "DOUBLE PRECISION",
- * "timestamp with time zone", "numeric(10,2)", "embedding(384)". Spellings: see docs/sql.md. */
+/* Parses a type name with its modifiers as written in DDL or a cast, ignoring case: "varchar(20)", "DOUBLE PRECISION",
+ * "timestamp with time zone", "numeric(10,2)", "embedding(384)". docs/sql.md lists the spellings. */
 enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
-void kl_type_sql_name(struct kl_type t, struct kl_buf *out); /* BIGINT, DECIMAL(10, 2), EMBEDDING(384) */
-void kl_type_json_name(struct kl_type t,
-    struct kl_buf *out); /* "BigInt", {"Decimal":{"precision":10,"scale":2}}; NULL and INTERVAL: "Text" */
+/* Appends the SQL name of a type, such as BIGINT, DECIMAL(10, 2) or EMBEDDING(384). */
+void kl_type_sql_name(struct kl_type t, struct kl_buf *out);
+/* Appends the JSON description of a type, such as "BigInt" or {"Decimal":{"precision":10,"scale":2}}. NULL and INTERVAL
+ * are described as "Text". */
+void kl_type_json_name(struct kl_type t, struct kl_buf *out);
+/* Parses the JSON description of a type. Returns KL_E_INVALID_INPUT if it is invalid. */
 enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret);
 
 /* ---- values and text (PostgreSQL's input and output rules) ---- */
-/* Parses the text form: '2026-01-01 10:00:00+02', '{"a":1}', '\xDEAD', '[0.1,0.2]', 't'. Result borrows from `text`
- * or `arena`. Errors name the value and the type: invalid input syntax for type bigint: "x". A value out of range, JSON
- * that is not valid, an embedding of another length: KL_E_TYPE. */
+/* Parses the text form of a value, such as '2026-01-01 10:00:00+02', '{"a":1}', '\xDEAD', '[0.1,0.2]' or 't'. The
+ * result borrows from `text` or `arena`. Returns KL_E_TYPE for invalid syntax, a value out of range, invalid JSON, or
+ * an embedding of the wrong dimension. Errors name the type and the value: invalid input syntax for type bigint:
+ * "x". */
 enum kl_rc kl_val_parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 /* Returns a timestamp string without its time zone offset, or `text` itself if it is not a valid timestamp. The result
  * borrows from `text`. */
 struct kl_slice kl_timestamp_without_zone(struct kl_slice text);
-/* The text form, as a cast to TEXT gives it. NULL writes nothing. */
+/* Appends the text form of a value, as a cast to TEXT produces it. Appends nothing for NULL. */
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out);
-/* The cell of a result: BIGINT and DECIMAL as strings, temporal types as numbers, BYTES as an array of numbers, JSON as
- * a string. See docs/wire.md. */
+/* Appends a value as it appears in a JSON result: BIGINT, DECIMAL and JSON as strings, temporal types as numbers, and
+ * BYTES as an array of numbers. See docs/wire.md. */
 void kl_val_to_json(const struct kl_val *v, struct kl_buf *out);
-/* A value that stands for itself in a SQL text: 42, 'it''s', TIMESTAMP '2026-01-01 00:00:00', NULL. */
+/* Appends a value as an SQL constant, such as 42, 'it''s', TIMESTAMP '2026-01-01 00:00:00' or NULL. */
 void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out);
+/* Appends a string as an SQL literal in single quotes, doubling any quotes in it. */
 void kl_text_to_sql(struct kl_slice text, struct kl_buf *out);
-void kl_name_to_sql(struct kl_slice name, struct kl_buf *out); /* "a ""b""" */
+/* Appends a name as an SQL identifier in double quotes, doubling any quotes in it. */
+void kl_name_to_sql(struct kl_slice name, struct kl_buf *out);
 
-/* Reads what a type's to_binary writes; any bytes may come. The result borrows from `bytes` or `arena`. */
+/* Parses a value in PostgreSQL's binary format. The input may be untrusted. The result borrows from `bytes` or
+ * `arena`. */
 enum kl_rc kl_val_from_binary(
     struct kl_type t, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 
 /* ---- conversions ---- */
 enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT };
-/* To another type. ASSIGN is what INSERT and UPDATE do: numbers to narrower ones when they fit (fractions round half
- * away from zero for DECIMAL/integer, half to even from floating point, as PostgreSQL does), UNKNOWN text to anything,
- * anything to TEXT only when it is a literal of UNKNOWN or a number or boolean or temporal. EXPLICIT allows all of
- * PostgreSQL's casts. Overflow: KL_E_TYPE "bigint out of range". NULL stays NULL and takes the target type. */
+/* Converts a value to another type. KL_CAST_ASSIGN is the conversion for INSERT and UPDATE. It allows numbers to
+ * narrower number types if they fit, untyped strings to any type, and untyped literals, numbers, booleans and temporal
+ * values to TEXT; value.c has the full list. KL_CAST_EXPLICIT allows all of PostgreSQL's casts.
+ *
+ * As in PostgreSQL, decimals are rounded half away from zero, and floating-point values half to even. Overflow returns
+ * KL_E_TYPE with a message such as "bigint out of range". NULL stays NULL and takes the target type. */
 enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast how, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
-/* The type in which two operands of a comparison, UNION or CASE meet; false when there is none. UNKNOWN gives way. */
+/* Finds the common type of two operands of a comparison, UNION or CASE. Returns false if there is none. An untyped
+ * operand takes the type of the other. */
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret);
 
 /* ---- order and equality ---- */
-/* Both non-NULL and of types that compare (same, or both numbers, or both temporal points): <0, 0, >0. Numbers compare
- * by value across types, exactly (no rounding through double between integers and decimals). NaN is above all and equal
- * to itself. TEXT by bytes (collation C), FALSE before TRUE, JSON by text. */
+/* Compares two non-NULL values, and returns a negative number, zero or a positive number. They must have the same type,
+ * or both be numbers, or both be points in time. Numbers of different types are compared exactly, without rounding
+ * through double. NaN is greater than all numbers and equal to itself. TEXT and JSON are compared bytewise (collation
+ * C), and FALSE sorts before TRUE. */
 int kl_val_cmp(const struct kl_val *a, const struct kl_val *b);
-/* NULL-aware, for ORDER BY: nulls_first says where NULL goes; not affected by descending. */
-uint64_t kl_val_hash(const struct kl_val *v); /* equal values of one type hash equal */
-/* Same type, both NULL or both equal, 0 and -0 not: "did this update change anything". */
+/* Returns a hash of a value, which may be NULL. Equal values of the same type have equal hashes. */
+uint64_t kl_val_hash(const struct kl_val *v);
+/* Returns true if two values have the same type and are both NULL or equal, treating 0 and -0 as different. Use it to
+ * detect whether an update changed a value. */
 bool kl_val_same(const struct kl_val *a, const struct kl_val *b);
-/* Deep copy of what v borrows. false when the arena's budget is exceeded. */
+/* Copies a value, and copies the bytes that it borrows into the arena. Returns false if the arena is full. */
 bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *ret);
 
 /* ---- values in records ---- */
-/* BOOLEAN u8 | integers and points in time i64 | FLOAT DOUBLE u64, the bits of a double | DECIMAL u64 low, i64 high
- * | all others s (v length, bytes) */
+/* Appends a non-NULL value in the encoding for stored records:
+ *
+ *   BOOLEAN                        u8
+ *   integer and temporal types     i64
+ *   FLOAT, DOUBLE                  u64 with the bits of a double
+ *   DECIMAL                        u64 low half, i64 high half
+ *   all others                     varint length, bytes */
 void kl_val_encode(const struct kl_val *v, struct kl_buf *out);
-/* Borrows from the record. False: these bytes are no value of the type. */
+/* Reads a value that kl_val_encode wrote. The result borrows from the record. Returns false if the bytes are not a
+ * valid value of type t. */
 bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret);
 
 /* ---- INET ---- */
 struct kl_inet {
-    uint8_t size; /* of the address: 4 or 16 */
-    uint8_t bits; /* of the netmask; size * 8: an address alone */
+    uint8_t size; /* size of the address in bytes: 4 or 16 */
+    uint8_t bits; /* length of the netmask; size * 8 for a single host */
     uint8_t address[16];
 };
+/* Decodes an INET value into its address and netmask length. */
 void kl_inet_of(const struct kl_val *v, struct kl_inet *ret);
+/* Creates an INET value in the arena from an address and netmask length. */
 enum kl_rc kl_inet_val(const struct kl_inet *a, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-void kl_inet_host(const struct kl_inet *a, struct kl_buf *out); /* the address, without the netmask */
+void kl_inet_host(const struct kl_inet *a, struct kl_buf *out); /* Appends the address as text, without the netmask. */
 
 /* ---- distances between EMBEDDING values (distance.c) ---- */
 enum kl_metric {
-    KL_METRIC_COSINE = 1, /* 1 - cosine, 0 to 2; 1 when either has no length */
+    KL_METRIC_COSINE = 1, /* 1 - cosine, from 0 to 2; 1 if either vector is zero */
     KL_METRIC_L2 = 2,     /* Euclidean */
-    KL_METRIC_DOT = 3,    /* 0 - inner product, so that less is nearer here too */
+    KL_METRIC_DOT = 3,    /* negated inner product, so that smaller means nearer */
 };
-/* a and b: `dim` floats each, of any alignment. */
+/* Returns the distance between two vectors of `dim` floats each. The vectors need not be aligned. */
 double kl_distance(enum kl_metric m, const void *a, const void *b, size_t dim);
-/* The same, quicker when many such `a` lie one after the other in memory. */
+/* Works like kl_distance, but prefetches the memory after `a`. This is faster when scanning vectors that are stored
+ * consecutively. */
 double kl_distance_in_scan(enum kl_metric m, const void *a, const void *b, size_t dim);
 
 /* ---- decimals (128-bit unscaled, at most 38 digits) ---- */
-enum kl_rc kl_dec_rescale(__int128 v, int from, int to, __int128 *ret); /* rounds half away from zero */
+/* Changes the scale of an unscaled decimal, rounding half away from zero. Returns KL_E_TYPE if the result exceeds 38
+ * digits. */
+enum kl_rc kl_dec_rescale(__int128 v, int from, int to, __int128 *ret);
+/* Parses a decimal number, and determines its scale and precision from the input. Returns KL_E_INVALID_INPUT if it is
+ * not a number, and KL_E_TYPE if it is too large. */
 enum kl_rc kl_dec_parse(struct kl_slice s, __int128 *ret, uint8_t *ret_scale, uint8_t *ret_precision);
+/* Appends a decimal as text with `scale` digits after the point. */
 void kl_dec_format(__int128 v, int scale, struct kl_buf *out);
+/* Returns the double that is nearest to a decimal. */
 double kl_dec_to_double(__int128 v, int scale);
 
 /* ---- calendar (proleptic Gregorian, UTC) ---- */
-/* Adds months (clamping to the month's end), then days, then microseconds. KL_E_TYPE "timestamp out of range". */
+/* Adds an interval to a timestamp: first the months (clamping the day to the end of the month), then the days, then the
+ * microseconds. Returns KL_E_TYPE if the result is out of range. */
 enum kl_rc kl_timestamp_add(int64_t us, struct kl_interval iv, int64_t *ret);
-enum kl_rc kl_interval_parse(
-    struct kl_slice s, struct kl_interval *ret, struct kl_err *err); /* '5 minutes', '1 day 02:03', ISO 8601 */
+/* Parses an interval such as '5 minutes' or '1 day 02:03', or one in ISO 8601 format. */
+enum kl_rc kl_interval_parse(struct kl_slice s, struct kl_interval *ret, struct kl_err *err);
 
 /* ---- JSON checks ---- */
-bool kl_json_valid(struct kl_slice s); /* RFC 8259, depth at most 5000 */
+/* Returns true if `s` is valid JSON (RFC 8259), nested at most 5000 levels deep. */
+bool kl_json_valid(struct kl_slice s);
 
 #endif

@@ -1,7 +1,8 @@
-/* UUID. It reads what PostgreSQL reads: either case, braces around it, a hyphen after any group of four digits. */
+/* The UUID type. It accepts the same input as PostgreSQL: either case, optional braces, and a hyphen after any group of
+ * four digits. */
 #include "types/internal.h"
 
-/* 32 hex digits, a hyphen allowed behind each four but the last. */
+/* Parses 32 hex digits, with an optional hyphen between any two groups of four. Returns false for invalid input. */
 static bool uuid_scan(struct kl_slice s, uint8_t out[16]) {
     size_t i = 0;
     for (int nibble = 0; nibble < 32; nibble++) {

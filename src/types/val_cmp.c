@@ -1,11 +1,10 @@
-/* Order, equality and hashes of values.
+/* Ordering, equality and hashing of values.
  *
- * Numbers of different types compare by exact value: the whole parts as integers, then the
- * fractions. A decimal fraction and a binary one meet digit by digit in base 2, which ends because
- * the binary one is finite. So the order is transitive over any mix of integers, decimals and
- * floats, which a comparison through double is not. NaN is above every number and equal to itself;
- * -0 equals 0. Points in time compare as microseconds. Intervals compare by length, a month
- * counting 30 days. */
+ * Numbers of different types are compared exactly: first the integer parts, then the fractions. A decimal and a binary
+ * fraction are compared bit by bit, which terminates because the binary one is finite. The order is therefore
+ * transitive over any mix of integers, decimals and floats, which a comparison through double would not be. NaN is
+ * greater than every number and equal to itself, and -0 equals 0. Points in time are compared in microseconds.
+ * Intervals are compared by length, counting a month as 30 days. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -19,10 +18,10 @@ static int cmp_double(double a, double b) {
     return ORDER(a, b);
 }
 
-/* rest / unit against fraction, both in [0, 1). */
+/* Compares rest / unit with `fraction` exactly. Both must be in [0, 1). */
 static int cmp_fraction(unsigned __int128 rest, unsigned __int128 unit, double fraction) {
     while (rest > 0 && fraction > 0) {
-        rest *= 2; /* below 2 * 10^38, which fits */
+        rest *= 2; /* stays below 2 * 10^38, so it cannot overflow */
         fraction *= 2;
         int bit = rest >= unit, other = fraction >= 1;
         if (bit != other) {
@@ -34,6 +33,7 @@ static int cmp_fraction(unsigned __int128 rest, unsigned __int128 unit, double f
     return (rest > 0) - (fraction > 0);
 }
 
+/* Compares the decimal v / 10^scale with a double exactly, and returns -1, 0 or 1. */
 static int cmp_dec_double(__int128 v, int scale, double d) {
     if (isnan(d) || d >= 0x1p127) {
         return -1;
@@ -66,13 +66,14 @@ static int cmp_dec(__int128 a, int a_scale, __int128 b, int b_scale) {
     if (a_whole != b_whole) {
         return ORDER(a_whole, b_whole);
     }
-    /* Fractions stay below 10^38 at the larger scale. */
+    /* The fractions stay below 10^38 at the larger scale, so they cannot overflow. */
     int scale = KL_MAX(a_scale, b_scale);
     __int128 a_rest = a % a_unit * (__int128)kl_types__pow10(scale - a_scale);
     __int128 b_rest = b % b_unit * (__int128)kl_types__pow10(scale - b_scale);
     return ORDER(a_rest, b_rest);
 }
 
+/* Compares two numbers of any numeric types exactly, and returns -1, 0 or 1. */
 static int cmp_number(const struct kl_val *a, const struct kl_val *b) {
     bool a_float = kl_type_is_float(a->type), b_float = kl_type_is_float(b->type);
     bool a_dec = a->type == KL_T_DECIMAL, b_dec = b->type == KL_T_DECIMAL;
@@ -154,7 +155,7 @@ static uint64_t hash_double(double d) {
     return hash_bytes(&one_form, sizeof(one_form));
 }
 
-/* 1.50 and 1.5 are equal. */
+/* Hashes a decimal without its trailing zeros, so that 1.50 and 1.5 have the same hash. */
 static uint64_t hash_decimal(const struct kl_val *v) {
     __int128 m = kl_val_dec(v);
     uint8_t scale = v->scale;

@@ -1,18 +1,19 @@
-/* Values of all types: to and from text, casts, copies. What differs by type is in the type's table.
+/* Operations on values of all types: conversion to and from text, casts, and copies. Type-specific behavior is in
+ * struct kl_type_ops.
  *
- * A cast asks the type that is wanted, which knows the sources it takes; everything else is no conversion. Text of type
- * UNKNOWN, and any text under an explicit cast, is parsed as the target. Under ASSIGN (INSERT, UPDATE):
+ * A cast is performed by the target type, which rejects any source type that it does not support. An untyped string, or
+ * any string in an explicit cast, is parsed as the target type. Assignment casts (INSERT, UPDATE) allow:
  *
  *   number            from a number that fits
- *   TEXT              from all but BYTES and EMBEDDING
- *   JSON              from TEXT and FILE (checked), number, boolean
- *   FILE              from TEXT and JSON (checked)
- *   temporal          from a temporal with the needed part, or an integer in the unit that results
- *                     show (microseconds, days)
- *   BYTES, EMBEDDING  from a JSON array: how clients send them
- *   UUID, and types without a cast of their own: from TEXT
+ *   TEXT              from all types except BYTES and EMBEDDING
+ *   JSON              from TEXT and FILE (validated), numbers and booleans
+ *   FILE              from TEXT and JSON (validated)
+ *   temporal          from a temporal value that has the required part, or from an integer in the unit
+ *                     that results use (microseconds or days)
+ *   BYTES, EMBEDDING  from a JSON array, which is how clients send them
+ *   UUID, and other types without a cast function: from TEXT
  *
- * EXPLICIT adds: text to anything, anything to TEXT, boolean and integer both ways, EMBEDDING to
+ * Explicit casts also allow strings to any type, any type to TEXT, booleans to and from integers, and EMBEDDING to
  * JSON. */
 #include "types/internal.h"
 
@@ -49,7 +50,7 @@ static void put_quoted(struct kl_slice s, char quote, struct kl_buf *out) {
     for (size_t i = 0; i < s.len; i++) {
         if (s.ptr[i] == quote) {
             kl_buf_append(out, s.ptr + start, i + 1 - start);
-            start = i; /* the quote goes out once more with what follows */
+            start = i; /* the next append repeats the quote, which doubles it */
         }
     }
     kl_buf_append(out, s.ptr + start, s.len - start);
@@ -77,7 +78,7 @@ void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
-/* ---- PostgreSQL's binary form ---- */
+/* ---- PostgreSQL's binary format ---- */
 
 enum kl_rc kl_val_from_binary(
     struct kl_type t, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
@@ -121,6 +122,8 @@ enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_va
     return text ? kl_types__parse_text(c, ret) : kl_types__refuse(c);
 }
 
+/* Casts a value by formatting it with `write`, and copies the output into the arena. Tries a small stack buffer
+ * first. */
 static enum kl_rc cast_written(
     const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret) {
     char room[128];
