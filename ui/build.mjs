@@ -1,5 +1,7 @@
-// node build.mjs DIR: the files of the Admin UI in DIR/files, and in DIR/ui_built.c for the server's binary, each
-// compressed once. scripts/ui.sh runs it.
+// Usage: node build.mjs DIR
+//
+// Builds the console into DIR/files, and generates DIR/ui_built.c, which embeds the gzip-compressed files in the server
+// binary. It is run by scripts/ui.sh.
 import { createHash } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { extname, join, resolve } from 'node:path';

@@ -5,7 +5,7 @@ const sdk = fileURLToPath(new URL('../sdk/client/src', import.meta.url));
 const server = process.env.KALAMDB_URL ?? 'http://127.0.0.1:8080';
 
 export default defineConfig({
-  base: './', // below any path
+  base: './', // use relative URLs, so that the console works under any path prefix
   resolve: {
     alias: [
       { find: /^@kalamdb\/client$/, replacement: `${sdk}/index.ts` },
@@ -18,7 +18,7 @@ export default defineConfig({
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
   },
-  // `npm run dev` shows changes at once, with the data of a running server.
+  // `npm run dev` reloads the page after every edit, and forwards API requests to a running server.
   server: {
     port: 5173,
     fs: { allow: ['..'] },

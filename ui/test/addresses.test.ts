@@ -1,4 +1,4 @@
-// E-mail addresses in place of generated user ids, and foreign keys on the Structure page.
+// Tests that email addresses are shown in place of generated user IDs, and that the Structure page lists foreign keys.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { enter, open, PASSWORD, startServer } from './lib/ui.js';
@@ -13,7 +13,7 @@ await server.root().all(`CREATE NAMESPACE app; CREATE USER '${ID}' WITH PASSWORD
   CREATE USER TABLE app.items (id INT PRIMARY KEY, list INT REFERENCES app.lists ON DELETE CASCADE);
   EXECUTE AS USER '${ID}' (INSERT INTO app.lists VALUES (1, 'Groceries'))`);
 
-test('an administrator sees and types addresses, and sees foreign keys', async () => {
+test('an administrator sees and enters email addresses, and can drop a foreign key', async () => {
   const { page, check } = await enter(server, 'data/app.lists');
   await page.getByRole('link', { name: EMAIL }).waitFor();
   await page.getByRole('button', { name: 'As user…' }).click();
@@ -39,7 +39,7 @@ test('an administrator sees and types addresses, and sees foreign keys', async (
   check();
 });
 
-longTest('a user logs in with an address, and is shown by it', async () => {
+longTest('a user logs in with an email address, which is then shown as the user name', async () => {
   const { page } = await open(server);
   await page.getByLabel('Name').fill(EMAIL);
   await page.getByLabel('Password').fill(PASSWORD);

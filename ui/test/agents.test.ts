@@ -1,4 +1,5 @@
-// Agents: a user makes a token, sees what the agent does, and keeps or undoes it. And rows as they were.
+// Tests the Agents page, where a user creates a token, reviews an agent's changes, and keeps or undoes them. Also tests
+// viewing the rows of a table as of an earlier time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { longTest } from '../../tests/it/lib/long.js';
@@ -10,18 +11,18 @@ import { assertAccessible, enter, startServer } from './lib/ui.js';
 
 const server = await startServer();
 const root = server.root();
-await server.createUser('admin', 'dba'); // else the page asks for the first one
+await server.createUser('admin', 'dba'); // otherwise the console shows the setup form
 const titles = async (user: string) =>
   (await root.rows(`EXECUTE AS USER '${user}' (SELECT title FROM app.notes ORDER BY id)`)).flat();
 
-test('a difference has whole words, and no part twice', () => {
+test('a text difference consists of whole words, and its parts do not overlap', () => {
   const parts = (before: string, after: string) => Object.values(difference(before, after));
   assert.deepEqual(parts('Call the dentsit now', 'Call the dentist now'), ['Call the ', 'dentsit', 'dentist', ' now']);
   assert.deepEqual(parts('a a', 'a a a'), ['a a', '', ' a', '']);
   assert.deepEqual(parts('😀', '😁'), ['', '😀', '😁', '']);
 });
 
-test('a user makes a token, watches the agent, and ends it', async () => {
+test('a user creates a token, reviews the changes of the agent, and revokes the token', async () => {
   await root.all(`CREATE NAMESPACE app;
     CREATE TABLE app.notes (id INT PRIMARY KEY, title TEXT NOT NULL, tag TEXT) WITH (TYPE = 'USER')`);
   const { page, check } = await enter(server, 'agents', { user: 'bob', role: 'user' });
@@ -61,7 +62,7 @@ test('a user makes a token, watches the agent, and ends it', async () => {
   check();
 });
 
-longTest("an administrator undoes what another user's agent did, but for a row that was changed since", async () => {
+longTest("an administrator undoes the changes of another user's agent, except for an edited row", async () => {
   await server.createUser('carol');
   await tidyUp(server, 'carol');
   await root.ok("EXECUTE AS USER 'carol' (UPDATE app.notes SET title = 'Lisbon is booked' WHERE id = 2)");
@@ -83,7 +84,7 @@ longTest("an administrator undoes what another user's agent did, but for a row t
   check();
 });
 
-longTest('a table gets a history, and shows its rows as they were', async () => {
+longTest('after history is enabled, a table shows its rows as of an earlier time', async () => {
   await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
   const { page, check } = await enter(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();
@@ -105,7 +106,7 @@ longTest('a table gets a history, and shows its rows as they were', async () => 
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.press('Control+A');
   await page.keyboard.insertText(`SELECT price FROM shop.prices AS OF TIMESTAMP '${moment}'`);
-  await page.keyboard.press('Control+Enter'); // the page adds a LIMIT
+  await page.keyboard.press('Control+Enter'); // the page adds a LIMIT, which must precede AS OF
   await page.getByRole('gridcell', { name: 'cheap' }).waitFor();
   check();
 });

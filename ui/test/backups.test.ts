@@ -1,4 +1,4 @@
-// Backups: made by hand and by a schedule, and put back.
+// Tests the Backups page: manual and scheduled backups, and restores.
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +8,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
 
-test('a schedule makes a backup, of which a table that was lost comes back', async () => {
+test('a schedule creates a backup, from which a dropped table is restored', async () => {
   const server = await startServer();
   const root = server.root();
   await root.all('CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY); INSERT INTO b.t VALUES (7)');
@@ -28,7 +28,7 @@ test('a schedule makes a backup, of which a table that was lost comes back', asy
   await backups.getByText(/1 table/).waitFor();
   await assertAccessible(page, 'a schedule');
   await page.keyboard.press('Escape');
-  await page.getByRole('button', { name: 'Back up now' }).click(); // beside the one that there is
+  await page.getByRole('button', { name: 'Back up now' }).click(); // proposes the parent directory of the last backup
   assert.match(await dialog.getByLabel('Folder').inputValue(), /^\/.+\/backups\/\d/);
   await page.keyboard.press('Escape');
 
@@ -44,7 +44,7 @@ test('a schedule makes a backup, of which a table that was lost comes back', asy
   await root.all('DELETE FROM b.t WHERE TRUE; INSERT INTO b.t VALUES (8); CREATE TABLE b.later (id INT)');
   await page.getByRole('link', { name: 'Backups' }).click();
   await backups.getByRole('button', { name: 'Restore' }).click();
-  await dialog.getByLabel('What').selectOption('b.t'); // the rest stays as it is
+  await dialog.getByLabel('What').selectOption('b.t'); // other tables must stay unchanged
   await dialog.getByText('RESTORE TABLE b.t FROM').waitFor();
   await dialog.getByLabel('Type b.t to go on').fill('b.t');
   await dialog.getByRole('button', { name: 'Restore' }).click();
@@ -63,7 +63,7 @@ test('a schedule makes a backup, of which a table that was lost comes back', asy
   check();
 });
 
-longTest('the first one is proposed where the server may write', async () => {
+longTest('the directory proposed for the first backup is under storage.backups_path', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
   const server = await startServer({ config: { 'storage.backups_path': `${folder}/` } });
   const { page, check } = await enter(server, 'backups');

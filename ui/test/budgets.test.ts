@@ -1,7 +1,7 @@
-// What the browser has to fetch, compressed: 70 KB before the first page stands, 300 KB in all. And how long it takes
-// until the first page is drawn: 300 ms.
+// Checks the console's budgets: 70 KB of compressed assets for the first page, 300 KB in total, and 300 ms until the
+// first paint.
 //
-// Runs alone: it times the first page.
+// Runs alone: it measures the time until the first paint.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
@@ -9,7 +9,7 @@ import type { Page } from 'playwright-core';
 import { enter, open, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
-test('the first page has 70 KB, everything together 300 KB', async () => {
+test('the first page downloads less than 70 KB, and all pages together less than 300 KB', async () => {
   const server = await startServer();
   const sizes = new Map<string, number>();
   async function take(path: string): Promise<string> {
@@ -35,7 +35,7 @@ test('the first page has 70 KB, everything together 300 KB', async () => {
   assert.ok(sum() < 300_000, `all: ${sum()} bytes`);
 });
 
-/** Milliseconds from the request for a page until there is something to be seen of it. */
+/** Returns the time in milliseconds from the start of the navigation to the first contentful paint. */
 const drawn = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
   new PerformanceObserver((list) => {
     const [entry] = list.getEntriesByName('first-contentful-paint');
@@ -45,13 +45,13 @@ const drawn = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
   }).observe({ type: 'paint', buffered: true })));
 const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 1]!;
 
-longTest('the first page is drawn within 300 ms, for who is new and after a reload', async () => {
+longTest('the first page is painted within 300 ms, on a first visit and after a reload', async () => {
   const server = await startServer();
   await server.createUser('somebody', 'dba');
   const { page } = await enter(server, 'sql');
   const times = { plain: [] as number[], fresh: [] as number[], again: [] as number[] };
   for (let i = 0; i < 5; i++) {
-    const ui = await open(server); // with a cache of its own
+    const ui = await open(server); // a new context has an empty cache
     await ui.page.getByRole('button', { name: 'Log in' }).waitFor();
     times.fresh.push(await drawn(ui.page));
     await ui.page.goto(server.url);
@@ -61,7 +61,7 @@ longTest('the first page is drawn within 300 ms, for who is new and after a relo
     await page.getByRole('navigation', { name: 'Pages' }).waitFor();
     times.again.push(await drawn(page));
   }
-  // A page without a script takes 75 ms at most, unless the machine has much else to do.
+  // A page without scripts takes at most 75 ms on an idle machine. On a busy machine, scale the limit accordingly.
   const limit = Math.max(300, 4 * median(times.plain));
   assert.ok(median(times.fresh) < limit && median(times.again) < limit, JSON.stringify(times));
 });

@@ -1,6 +1,6 @@
-// The page of three servers, while one of them dies.
+// Tests the Cluster page with three nodes, while nodes fail and the leader changes.
 //
-// Runs alone: it measures how soon the page knows.
+// Runs alone: it measures how quickly the page reports a failed node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';
@@ -13,7 +13,7 @@ const leader = await findLeader(nodes);
 const home = nodes.find((node) => node !== leader)!;
 const idOf = (node: typeof home) => nodes.indexOf(node) + 1;
 
-test('a server that dies is seen within two seconds, with what to do', async () => {
+test('a failed node is reported within seconds, with advice on how to recover it', async () => {
   const { page, check } = await enter(home, 'cluster');
   const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
   const summary = page.getByRole('status').filter({ hasText: /server/i });
@@ -28,7 +28,7 @@ test('a server that dies is seen within two seconds, with what to do', async () 
   await leader.kill();
   const killed = Date.now();
   await server(leader).getByText('Does not answer for').waitFor();
-  assertTiming(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // the browser may be slow
+  assertTiming(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // allows for a slow browser
   await server(leader).getByText('Start it again').waitFor();
   await summary.filter({ hasText: `Server ${idOf(leader)} does not answer` }).waitFor();
   await server(home).getByText(`server ${idOf(leader)} does not answer: without this one too`).waitFor();
@@ -39,7 +39,7 @@ test('a server that dies is seen within two seconds, with what to do', async () 
   check();
 });
 
-longTest('another server is made the leader', async () => {
+longTest('leadership is transferred to another node', async () => {
   const { page, check } = await enter(home, 'cluster');
   const old = await findLeader(nodes);
   const next = nodes.find((node) => node !== old)!;
@@ -54,7 +54,7 @@ longTest('another server is made the leader', async () => {
   check();
 });
 
-longTest('without a majority the page says how to go on', async () => {
+longTest('without a quorum, the page explains how to recover the cluster', async () => {
   const { page } = await enter(home, 'cluster');
   await page.getByText('All 3 servers are well').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));

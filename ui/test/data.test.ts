@@ -1,4 +1,4 @@
-// The Data page: what it shows after edits is what a SELECT gives, whatever the values are and whoever else writes.
+// Tests the Data page. After edits, the grid must match a SELECT, for any values and despite concurrent writers.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
@@ -16,7 +16,7 @@ async function make(script: string): Promise<void> {
 }
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
-test('an edit changes its cell and leaves every other value as it was', async () => {
+test('an edit changes only its cell, and preserves all other values', async () => {
   await make(`CREATE TABLE d.kinds (id BIGINT PRIMARY KEY, amount DECIMAL(20, 4), at TIMESTAMP, day DATE,
     j JSON, t TEXT, big TEXT, raw BYTES, e EMBEDDING(3), n INT);
     INSERT INTO d.kinds VALUES (9007199254740993, 10.5000, '1931-05-06 07:08:09.000001', '1912-06-23',
@@ -53,7 +53,7 @@ test('an edit changes its cell and leaves every other value as it was', async ()
   check();
 });
 
-longTest('rows are found by any key, and values at the ends of their types are written as they are typed', async () => {
+longTest('rows with unusual keys can be edited, and boundary values are stored as typed', async () => {
   await make(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
       ok BOOLEAN, raw BYTES, t TEXT, PRIMARY KEY (a, b));
     INSERT INTO d.ends VALUES ('it''s "a" \\ %_ ключ', -9223372036854775808, 9223372036854775807, 0.1,
@@ -72,7 +72,7 @@ longTest('rows are found by any key, and values at the ends of their types are w
   await page.getByRole('combobox', { name: 'ok' }).selectOption('false');
   await page.keyboard.press('Enter');
   await cell(page, 'other').dblclick();
-  await page.locator('.typing textarea').evaluate((input, text) => { // filling it takes a minute
+  await page.locator('.typing textarea').evaluate((input, text) => { // fill() would take a minute
     (input as HTMLTextAreaElement).value = text;
   }, big);
   await page.keyboard.press('Enter');
@@ -88,13 +88,13 @@ longTest('rows are found by any key, and values at the ends of their types are w
   check();
 });
 
-longTest('a new row is typed like a line, and begins where something is needed', async () => {
+longTest('a new row can be typed with the keyboard, starting at the first required column', async () => {
   await make('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
   const { page, check } = await enter(server, 'data/d.line');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('n');
   await page.getByRole('gridcell', { name: 'required' }).and(page.locator('.chosen')).waitFor();
-  await page.keyboard.type('no sun.'); // letters that are keys of the page elsewhere
+  await page.keyboard.type('no sun.'); // elsewhere, these letters are keyboard shortcuts
   await page.keyboard.press('Tab');
   await page.keyboard.type('-7');
   await page.keyboard.press('Enter');
@@ -104,7 +104,7 @@ longTest('a new row is typed like a line, and begins where something is needed',
   check();
 });
 
-longTest('a letter writes over the cell that is chosen, and is a key of the page when none is', async () => {
+longTest('a letter overwrites the selected cell, and is a shortcut when no cell is selected', async () => {
   await make(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
     INSERT INTO d.keys VALUES (1, 'old', TRUE)`);
   const { page, check } = await enter(server, 'data/d.keys');
@@ -113,7 +113,7 @@ longTest('a letter writes over the cell that is chosen, and is a key of the page
   await page.keyboard.press('Tab');
   await page.keyboard.type('f');
   await page.keyboard.press('Enter');
-  await page.keyboard.press('Home'); // a key cannot be written
+  await page.keyboard.press('Home'); // the primary key is read-only
   await page.keyboard.type('n');
   await send(page);
   assert.deepEqual(await rowsOf('SELECT id, t, ok FROM d.keys'), [[1, 'n = f.', false]]);
@@ -124,13 +124,13 @@ longTest('a letter writes over the cell that is chosen, and is a key of the page
   check();
 });
 
-test('rows are added and deleted in one transaction, or none of them is', async () => {
+test('inserts and deletes are saved in one transaction, or not at all', async () => {
   await make(`CREATE TABLE d.list (id BIGINT PRIMARY KEY, t TEXT DEFAULT 'x', n INT NOT NULL CHECK (n > 0));
     INSERT INTO d.list VALUES (1, 'one', 1), (2, 'two', 2), (3, 'three', 3)`);
   const { page, check } = await enter(server, 'data/d.list', { expected: /status of 4/ });
   await cell(page, 'two').click();
   await page.keyboard.press('Delete');
-  await page.keyboard.press('Alt+n'); // letters are typed into the cell that is chosen
+  await page.keyboard.press('Alt+n'); // without Alt, the letter would be typed into the selected cell
   const fresh = page.getByRole('row').nth(1);
   for (const [column, text] of [[0, '9'], [2, '-9']] as const) {
     await fresh.getByRole('gridcell').nth(column).dblclick();
@@ -152,11 +152,11 @@ test('rows are added and deleted in one transaction, or none of them is', async 
   check();
 });
 
-longTest('two editors of one row find out about each other', async () => {
+longTest('a conflict between two editors of one row is detected and resolved', async () => {
   await make(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
   const [one, two] = [await enter(server, 'data/d.shared'), await enter(server, 'data/d.shared', { user: 'carol' })];
-  for (const { page } of [one, two]) { // without the live query it has to be found out when it is sent
+  for (const { page } of [one, two]) { // with Live off, the conflict can only be detected on save
     await cell(page, 'a').waitFor();
     await page.getByRole('switch', { name: 'Live' }).click();
     await cell(page, 'a').waitFor();
@@ -181,7 +181,7 @@ longTest('two editors of one row find out about each other', async () => {
   assert.deepEqual(await rowsOf('SELECT a, b FROM d.shared'), [['of two', 'b of one']]);
   await cell(two.page, 'of two').waitFor();
 
-  // other cells of the row are no matter
+  // A concurrent change of another cell in the same row is not a conflict.
   await server.root().ok('UPDATE d.shared SET c = 5 WHERE TRUE');
   await write(two.page, 'b of one', 'b of two');
   await send(two.page);
@@ -189,7 +189,7 @@ longTest('two editors of one row find out about each other', async () => {
   [one, two].forEach(({ check }) => check());
 });
 
-longTest('a row that somebody else has changed is not deleted unseen', async () => {
+longTest('deleting a row that another client has changed requires confirmation', async () => {
   await make(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.doomed VALUES (1, 'old'), (2, 'old too')`);
   const { page, check } = await enter(server, 'data/d.doomed');
@@ -209,7 +209,7 @@ longTest('a row that somebody else has changed is not deleted unseen', async () 
   check();
 });
 
-longTest('what somebody else writes into a cell while one types there is not overwritten', async () => {
+longTest('a concurrent change of the cell that is being edited is not overwritten', async () => {
   await make("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
   const { page, check } = await enter(server, 'data/d.typed');
   await cell(page, 'old').dblclick();
@@ -223,7 +223,7 @@ longTest('what somebody else writes into a cell while one types there is not ove
   check();
 });
 
-longTest('100,000 rows are scrolled through, and what is written meanwhile is lit', async () => {
+longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and highlights changes', async () => {
   await make(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
     INSERT INTO d.many SELECT i, 'row ' || i, CASE WHEN i % 4 > 0 THEN i % 7 END
       FROM generate_series(1, 100000) AS g(i)`);
@@ -267,14 +267,14 @@ longTest('100,000 rows are scrolled through, and what is written meanwhile is li
   check();
 });
 
-test('a table is made, changed and dropped by its forms', async () => {
+test('a table is created, altered and dropped with forms', async () => {
   const { page, check } = await enter(server, 'data');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New table' }).click();
   await dialog.getByLabel('Namespace').fill('fresh');
   await dialog.getByLabel('Name', { exact: true }).fill('Notes');
   await dialog.getByLabel('Name of column 2').fill('body');
-  await dialog.getByLabel('Type of column 2').focus(); // a value would hide what else there is
+  await dialog.getByLabel('Type of column 2').focus(); // a value would hide the other suggestions
   assert.equal(await dialog.getByLabel('Type of column 2').inputValue(), '');
   await dialog.getByRole('button', { name: 'Column', exact: true }).click();
   await page.keyboard.type('photo');
@@ -311,7 +311,7 @@ test('a table is made, changed and dropped by its forms', async () => {
   check();
 });
 
-longTest('a file of a spreadsheet becomes a table, and more of its rows go into it', async () => {
+longTest('a CSV file is imported as a new table, and a second file is appended to it', async () => {
   await make('CREATE TABLE d.beside (a INT)');
   const { page, check } = await enter(server, 'data/d.beside');
   const dialog = page.getByRole('dialog');
@@ -351,7 +351,7 @@ longTest('a file of a spreadsheet becomes a table, and more of its rows go into 
   check();
 });
 
-longTest('a row of a file without keys stays where it is when it is changed', async () => {
+longTest('a row imported from a file without a key keeps its position when it is edited', async () => {
   await make('CREATE TABLE d.before (a INT)');
   const { page, check } = await enter(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
@@ -369,7 +369,7 @@ longTest('a row of a file without keys stays where it is when it is changed', as
   check();
 });
 
-test('who has the role user is shown what is theirs, and nothing to be refused', async () => {
+test('an account with the role user sees only the actions that it may perform', async () => {
   await make(`CREATE TABLE d.news (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO d.news VALUES (1, 'for all');
     CREATE TABLE d.todo (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')`);
@@ -383,7 +383,7 @@ test('who has the role user is shown what is theirs, and nothing to be refused',
   check();
 });
 
-test('a file is a link, which opens by the cookie of the login', async () => {
+test('a FILE value is a link that opens with the login cookie, and can be replaced or removed', async () => {
   await make('CREATE TABLE d.scans (id INT PRIMARY KEY, scan FILE)');
   const scan = new File(['of paper'], 'page 1.txt', { type: 'text/plain' });
   await uploaded(server.root(), 'INSERT INTO d.scans VALUES (1, FILE("scan"))', { scan });
@@ -402,7 +402,7 @@ test('a file is a link, which opens by the cookie of the login', async () => {
   await put('page 2.txt');
   await page.getByRole('link', { name: 'page 2.txt (10 B)' }).waitFor();
 
-  await page.getByRole('button', { name: 'New row' }).click(); // it is written with its file
+  await page.getByRole('button', { name: 'New row' }).click(); // the new row is saved together with its file
   await page.keyboard.type('7');
   await page.keyboard.press('Tab');
   await page.keyboard.press('Enter');
@@ -420,7 +420,7 @@ test('a file is a link, which opens by the cookie of the login', async () => {
   check();
 });
 
-longTest('files of another user open for those who may act as them', async () => {
+longTest("an administrator who acts as another user can open and replace that user's files", async () => {
   await make("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve & co');
   await uploaded(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
@@ -438,7 +438,7 @@ longTest('files of another user open for those who may act as them', async () =>
   check();
 });
 
-longTest('a picture is seen where it is; rows like one are found by its embedding', async () => {
+longTest('an image is previewed in the page, and similar rows are found by their embedding', async () => {
   await make(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
     INSERT INTO d.memories (id, body, meaning) VALUES (1, 'tea', '[1, 0]'), (2, 'dogs', '[0, 1]'),
       (3, 'coffee', '[0.9, 0.1]')`);
@@ -463,11 +463,11 @@ longTest('a picture is seen where it is; rows like one are found by its embeddin
   await page.getByRole('grid', { name: 'Result' }).getByText('coffee').waitFor();
   const found = await shown(page);
   assert.deepEqual(found.map((row) => row[2]), ['tea', 'coffee', 'dogs']);
-  await page.getByRole('link', { name: /^dot.png/ }).waitFor(); // a link in results too
+  await page.getByRole('link', { name: /^dot.png/ }).waitFor(); // files are links in query results too
   check();
 });
 
-test('rows of another user are looked at and written in their name', async () => {
+test('an administrator reads and writes the rows of another user as that user', async () => {
   await make("CREATE TABLE d.mine (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')");
   const dan = await server.createUser('dan');
   await dan.ok("INSERT INTO d.mine VALUES (1, 'of dan')");
@@ -487,7 +487,7 @@ test('rows of another user are looked at and written in their name', async () =>
   check();
 });
 
-longTest('administrators find who has rows in a USER table, and read those of one or of all', async () => {
+longTest('an administrator lists the users of a USER table, and reads the rows of one or all', async () => {
   const root = server.root();
   await root.all("CREATE NAMESPACE IF NOT EXISTS whose; CREATE TABLE whose.notes (id INT PRIMARY KEY, text TEXT) " +
     "WITH (TYPE = 'USER')");
@@ -496,7 +496,7 @@ longTest('administrators find who has rows in a USER table, and read those of on
     await client.ok('INSERT INTO whose.notes VALUES (1, $1)', [`of ${user}`]);
   }
   const found = "SELECT count(*) FROM system.user_stats WHERE namespace_id = 'whose' AND rows > 0";
-  await eventually(async () => assert.equal(await root.value(found), '2'), 60_000); // the last survey holds for a while
+  await eventually(async () => assert.equal(await root.value(found), '2'), 60_000); // the statistics are cached
   const { page, check } = await enter(server, 'data/whose.notes');
   await page.getByRole('table', { name: 'Users with rows' }).getByRole('row', { name: /^jon 1/ }).waitFor();
   await page.getByRole('link', { name: 'Newest rows of everybody' }).click();

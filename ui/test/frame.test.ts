@@ -1,4 +1,4 @@
-// What works on every page: Ctrl+K, loading again, and how old a page is that does not follow.
+// Tests the features of every page: the command palette (Ctrl+K), refreshing, and the age shown when Live is off.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
@@ -16,7 +16,7 @@ async function find(page: Page, typed: string, name: RegExp): Promise<void> {
   await page.keyboard.press('Enter');
 }
 
-test('Ctrl+K leads to tables, users and saved queries, and prepares statements', async () => {
+test('Ctrl+K opens tables, users and saved queries, and prepares statements', async () => {
   const { page, check } = await enter(server, 'sql');
   const editor = page.getByRole('textbox', { name: 'SQL' });
   await editor.click();
@@ -40,9 +40,9 @@ test('Ctrl+K leads to tables, users and saved queries, and prepares statements',
   check();
 });
 
-longTest('the bar counts who listens now; Ctrl+K begins with what was chosen last, and finds jobs', async () => {
+longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
   const { page, check } = await enter(server, 'data/f.rooms');
-  await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor(); // this page's own
+  await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor(); // the page's own subscription
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
     STORAGE FLUSH TABLE f.attic`);
   await find(page, 'flush attic job', /^Flush f\.attic.*job/);
@@ -53,7 +53,7 @@ longTest('the bar counts who listens now; Ctrl+K begins with what was chosen las
   check();
 });
 
-longTest('a page that does not follow says how old it is, and is loaded again by a key', async () => {
+longTest('with Live off, a page shows its age and is refreshed with a shortcut', async () => {
   const { page, check } = await enter(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
@@ -65,7 +65,7 @@ longTest('a page that does not follow says how old it is, and is loaded again by
   check();
 });
 
-longTest('a page without HTTPS, at an address that somebody has broken, does the same', async () => {
+longTest('the console works without the APIs that require HTTPS, and with a malformed URL', async () => {
   const { page, check } = await enter(server, 'sql');
   await page.addInitScript({ content: `delete Crypto.prototype.randomUUID;
     Object.defineProperty(Navigator.prototype, 'clipboard', { value: undefined });` });
@@ -89,7 +89,7 @@ longTest('a page without HTTPS, at an address that somebody has broken, does the
   check();
 });
 
-longTest('a detail stands beside its list where there is room, and leaves the head of the page free', async () => {
+longTest('on a wide screen, the detail panel covers neither the list nor the page header', async () => {
   const { page, check } = await enter(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
   const detail = page.getByRole('complementary', { name: 'berta' });
   const boxOf = async (found: Locator) => (await found.boundingBox())!;

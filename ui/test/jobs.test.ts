@@ -1,4 +1,4 @@
-// Jobs and logs: what was started here is listed with how it went.
+// Tests the Jobs and Server log pages. A job that is started in the console must be listed with its result.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +10,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 const server = await startServer({ config: { 'logging.slow_statement_ms': 1 } });
 await fill(server);
 
-test('a flush and a backup are started by form, and end', async () => {
+test('a flush and a backup are started with forms, and complete', async () => {
   const { page, check } = await enter(server, 'jobs');
   const dialog = page.getByRole('dialog');
   await page.getByRole('heading', { name: 'No job has run yet' }).waitFor();
@@ -35,7 +35,7 @@ test('a flush and a backup are started by form, and end', async () => {
   check();
 });
 
-longTest('slow statements are in the log, and on the overview, which leads to their plans', async () => {
+longTest('slow statements appear in the log and on the overview, which links to their plans', async () => {
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
   const { page, check } = await enter(server, 'logs');
   await page.getByRole('button', { name: 'Slow statements' }).click();

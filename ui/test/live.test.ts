@@ -1,4 +1,4 @@
-// Overview and live queries: what the pages say is what the server does.
+// Tests that the Overview, Live queries and Metrics pages reflect the state of the server.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { longTest } from '../../tests/it/lib/long.js';
@@ -11,7 +11,7 @@ await fill(server);
 
 const QUERY = 'SELECT id, content FROM chat.messages WHERE conversation_id = 42';
 
-test('a live query is listed with its listeners, and killed', async () => {
+test('a live query is listed with its subscribers, and one subscription is killed', async () => {
   const sockets = [];
   for (const name of ['ada', 'ben']) {
     const socket = await Socket.open(await server.createUser(name, 'dba'));
@@ -23,7 +23,7 @@ test('a live query is listed with its listeners, and killed', async () => {
   const row = page.getByRole('table', { name: 'Live queries' }).getByRole('row').filter({ hasText: QUERY });
   await row.getByRole('cell', { name: '2', exact: true }).waitFor();
   await server.root().ok("INSERT INTO chat.messages (conversation_id, role, content) VALUES (42, 'user', 'Hello')");
-  await row.getByRole('cell', { name: '2', exact: true }).nth(1).waitFor(); // a change for each of them
+  await row.getByRole('cell', { name: '2', exact: true }).nth(1).waitFor(); // one change per subscriber
 
   await row.getByRole('link').click();
   const panel = page.getByRole('complementary', { name: 'Live query' });
@@ -36,13 +36,13 @@ test('a live query is listed with its listeners, and killed', async () => {
   check();
 });
 
-longTest('nobody listens: the page says how one would', async () => {
+longTest('without subscriptions, the Live queries page shows its empty state', async () => {
   const { page, check } = await enter(server, 'live');
   await page.getByRole('heading', { name: 'No live queries' }).waitFor();
   check();
 });
 
-test('the overview draws figures, with their numbers', async () => {
+test('the overview draws charts that are labeled with their values', async () => {
   const { page, check } = await enter(server, 'overview');
   await page.getByRole('heading', { name: 'All is well' }).waitFor();
   await page.getByRole('img', { name: /^Commits a second/ }).waitFor();
@@ -50,7 +50,7 @@ test('the overview draws figures, with their numbers', async () => {
   check();
 });
 
-longTest('a part of the time is looked at closely, in all charts and in the log', async () => {
+longTest('dragging on a chart selects a time range, which links to the server log', async () => {
   const { page, check } = await enter(server, 'metrics');
   const chart = page.getByRole('slider', { name: 'Requests a second, moment' });
   const { x, y, width } = (await chart.boundingBox())!;

@@ -1,4 +1,5 @@
-// What somebody sees who is woken at night: what is wrong, in the server's words, and the way to where it is mended.
+// Tests what an operator sees during an incident: the server's description of each problem, and a link to the page on
+// which it can be fixed.
 import assert from 'node:assert/strict';
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
@@ -9,7 +10,7 @@ import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
 import { enter, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
-longTest('a storage that is away is told by the job that needs it, until that has been done', async () => {
+longTest('a job that fails on an unavailable storage is reported until a rerun succeeds', async () => {
   const server = await startServer({ config: { 'jobs.max_retries': 0 } });
   const attic = join(server.dir, 'attic');
   await server.root().all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}'; CREATE NAMESPACE o;
@@ -33,7 +34,7 @@ longTest('a storage that is away is told by the job that needs it, until that ha
   check();
 });
 
-longTest('a worker that is gone is told first, and leads to its group', async () => {
+longTest('a consumer group without a worker is reported as a problem that links to the group', async () => {
   const clock = movedClock();
   const server = await startServer({ env: clock.env });
   await server.root().all(`CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY); CREATE TOPIC o.events;
@@ -50,7 +51,7 @@ longTest('a worker that is gone is told first, and leads to its group', async ()
   check();
 });
 
-test('a request that failed is found, without its values', async () => {
+test('a failed request is listed with its literal values redacted', async () => {
   const server = await startServer();
   const bob = await server.createUser('bob');
   await bob.fail("SELECT nothing FROM nowhere WHERE name = 'SECRET'");
@@ -63,7 +64,7 @@ test('a request that failed is found, without its values', async () => {
   check();
 });
 
-longTest('a full disk stops writes, and needs no restart', { skip: withoutSmallDisks() }, async () => {
+longTest('a full disk is reported, and clears without a restart', { skip: withoutSmallDisks() }, async () => {
   const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
@@ -77,7 +78,7 @@ longTest('a full disk stops writes, and needs no restart', { skip: withoutSmallD
   check();
 });
 
-longTest('an import under way says how far it is, among the jobs', async () => {
+longTest('a running import shows its progress on the Jobs page', async () => {
   const server = await startServer();
   await server.root().all('CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY)');
   const sql = encodeURIComponent('COPY o.t FROM STDIN CSV');

@@ -1,5 +1,5 @@
-// Every page that the bar on the left leads to: no violation of WCAG in either theme, on an empty server and on one
-// that is used, and nothing in the console. A new page is tested without a line here.
+// Visits every page in the sidebar, in both themes, on an empty server and on one with data. No page may violate WCAG
+// or log an error in the browser console. New pages are included automatically.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +10,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
-test('a page styles nothing of another: what it has loaded stays', () => {
+test('each CSS class is defined in only one file, because loaded styles are never unloaded', () => {
   const src = join(import.meta.dirname, '../src');
   const files = readdirSync(src, { recursive: true }).map(String).filter((name) => name.endsWith('.css'));
   const owners = new Map<string, string>();
@@ -25,7 +25,7 @@ test('a page styles nothing of another: what it has loaded stays', () => {
 
 async function visitAll({ page, check }: Ui, what: string): Promise<void> {
   const links = page.getByRole('navigation', { name: 'Pages' }).getByRole('link');
-  const names = (await links.allTextContents()).slice(1); // the first is the brand
+  const names = (await links.allTextContents()).slice(1); // the first link is the logo
   assert.ok(names.length > 0);
   for (const name of names) {
     await links.filter({ hasText: name }).last().click();
@@ -36,16 +36,16 @@ async function visitAll({ page, check }: Ui, what: string): Promise<void> {
   check();
 }
 
-longTest('an empty server, in light colours', async () => {
+longTest('all pages are accessible on an empty server, in the light theme', async () => {
   await visitAll(await enter(server, '', { colorScheme: 'light' }), 'empty, light');
 });
 
-test('a server that is used, in dark colours', async () => {
+test('all pages are accessible on a server with data, in the dark theme', async () => {
   await fill(server);
   await visitAll(await enter(server, '', { colorScheme: 'dark' }), 'used, dark');
 });
 
-test('somebody without rights, on a narrow screen', async () => {
+test('the console is accessible for a user without privileges, on a narrow screen', async () => {
   const ui = await enter(server, '', { user: 'bob', role: 'user', viewport: { width: 390, height: 800 } });
   await assertAccessible(ui.page, 'bob');
   await ui.page.getByRole('button', { name: 'Pages' }).click();

@@ -1,4 +1,6 @@
-// tsx ui/test/pictures.ts [NAME...]: the pictures of the console in README.md and docs/, in docs/pictures.
+// Usage: tsx ui/test/pictures.ts [NAME...]
+//
+// Writes the screenshots of the console that README.md and docs/ use to docs/pictures.
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { busy } from './lib/busy.js';
@@ -11,7 +13,7 @@ const pictures: Record<string, Scene & { colours: 'light' | 'dark'; busy?: boole
   sql: {
     ...scenes.sql!, colours: 'light',
     async each(page, to) {
-      for (let i = 0; i < 5; i++) { // a pulse to be seen
+      for (let i = 0; i < 5; i++) { // makes the activity graph visible
         await scenes.sql!.each!(page, to);
         await page.waitForTimeout(300 + 400 * (i % 3));
       }
@@ -22,7 +24,7 @@ const pictures: Record<string, Scene & { colours: 'light' | 'dark'; busy?: boole
   agents: { ...scenes['agents-busy']!, colours: 'light' },
   overview: {
     address: 'overview', colours: 'light', busy: true,
-    // Long enough that there is a curve.
+    // Wait until the charts have enough samples to show a curve.
     prepare: (page) => page.waitForTimeout(60_000),
   },
   live: { address: 'live', colours: 'dark', busy: true, prepare: (page) => page.waitForTimeout(10_000) },

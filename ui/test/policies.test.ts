@@ -1,10 +1,11 @@
-// The policies of a table: listed, made and dropped, and the rows of one user beside all rows.
+// Tests the Policies tab of a table: listing, creating and dropping policies, and comparing one user's rows with all
+// rows.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eventually } from '../../tests/it/lib/random.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
 
-test('the rows that a user sees follow the policies', async () => {
+test('the rows shown for a user change when policies are created and dropped', async () => {
   const server = await startServer();
   await server.createUser('carol');
   await server.root().all(`CREATE NAMESPACE talk;

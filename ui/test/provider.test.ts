@@ -1,11 +1,11 @@
-// Logging in at an identity provider, and coming back.
+// Tests logging in through an identity provider, and the redirect back to the console.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { CLIENT_SECRET, lacksProvider, startProvider } from '../../tests/it/lib/providers.js';
 import { assertAccessible, open, startServer } from './lib/ui.js';
 
-test('the console logs in at a provider, and comes back to its page', { skip: lacksProvider }, async () => {
+test('a login through a provider returns to the original page', { skip: lacksProvider }, async () => {
   const port = await freePort();
   const issuer = await startProvider([`http://127.0.0.1:${port}/ui/`]);
   const server = await startServer({

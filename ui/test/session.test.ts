@@ -1,4 +1,4 @@
-// Who one is: over a reload, in several tabs, and when the session ends in the middle of something.
+// Tests the login session across a reload, in several tabs, and when it ends while the user is working.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertAccessible, enter, open, startServer } from './lib/ui.js';
@@ -6,7 +6,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
-longTest('an account that `kalam` has made logs in before there is an administrator', async () => {
+longTest('an account that was created with `kalam` can log in before an administrator exists', async () => {
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
   await page.getByRole('button', { name: 'I have an account' }).click();
@@ -17,7 +17,7 @@ longTest('an account that `kalam` has made logs in before there is an administra
   check();
 });
 
-test('a reload and another tab need no login; logging out ends them all', async () => {
+test('the session survives a reload and is shared by tabs, and logout ends it in all tabs', async () => {
   const { page, check } = await enter(server, 'settings');
   await page.reload();
   await page.getByText('server.port', { exact: true }).waitFor();
@@ -31,7 +31,7 @@ test('a reload and another tab need no login; logging out ends them all', async 
   check();
 });
 
-longTest('a wrong password is told as the server says it', async () => {
+longTest("a wrong password shows the server's error message", async () => {
   await server.createUser('carol', 'dba');
   const { page, check } = await open(server, { expected: /status of 401/ });
   await page.getByLabel('Name').fill('carol');
@@ -42,7 +42,7 @@ longTest('a wrong password is told as the server says it', async () => {
   check();
 });
 
-test('when the session ends, the page waits for a login and goes on', async () => {
+test('when the session ends, the page prompts for a login and then completes the request', async () => {
   const { page, check } = await enter(server, 'sql', { user: 'dave', expected: /status of 401/ });
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.insertText("SELECT 'still ' || 'here'");
@@ -55,11 +55,11 @@ test('when the session ends, the page waits for a login and goes on', async () =
   check();
 });
 
-test('`kalam ui` logs in by the address, and nothing of it stays there', async () => {
+test('the login code of `kalam ui` works once, and is removed from the URL and the history', async () => {
   const reply = await server.root().post('/v1/api/auth/code', '{}');
   const { code } = (await reply.json()) as { code: string };
   const { page, check } = await open(server, { expected: /status of 401/ });
-  await page.goto(`${server.url}/ui/#code=${code}`); // the page stands already: only what is behind # changes
+  await page.goto(`${server.url}/ui/#code=${code}`); // the page is already loaded, so only the fragment changes
   await page.getByRole('button', { name: 'More' }).click();
   await page.getByRole('menuitem', { name: 'Log out' }).waitFor();
   assert.equal(page.url(), `${server.url}/ui/#/`);

@@ -1,5 +1,7 @@
-// tsx ui/test/shots.ts [NAME...]: pictures of every page, light and dark, wide and narrow, in build/ui-shots, to be
-// looked at. NAME: only those that begin so.
+// Usage: tsx ui/test/shots.ts [NAME...]
+//
+// Writes screenshots of every page to build/ui-shots for visual review, in both themes and at three widths. With
+// arguments, it takes only the screenshots whose names start with one of them.
 import { mkdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Page } from 'playwright-core';
@@ -19,7 +21,7 @@ async function shoot(page: Page, name: string, each?: Scene['each']): Promise<vo
     for (const [width, height] of [[1440, 860], [900, 700], [390, 780]] as const) {
       await page.setViewportSize({ width, height });
       await page.evaluate(() => Promise.all(document.getAnimations().filter((one) => one instanceof CSSTransition)
-        .map((one) => one.finished)).catch(() => undefined)); // the drawer goes where it belongs
+        .map((one) => one.finished)).catch(() => undefined)); // wait until the drawer has stopped moving
       await each?.(page, server);
       await page.screenshot({ path: `${out}/${name}-${colorScheme}-${width}.png` });
     }

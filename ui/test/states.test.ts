@@ -1,4 +1,4 @@
-// What a page does while the server is gone: it keeps what it has, says so in one line, and goes on by itself.
+// Tests a page during a server outage. The page must keep its data, show a banner, and recover automatically.
 import { test } from 'node:test';
 import { fill } from './lib/sample.js';
 import { enter, startServer } from './lib/ui.js';
@@ -6,7 +6,7 @@ import { enter, startServer } from './lib/ui.js';
 const server = await startServer();
 await fill(server);
 
-test('the overview outlives a restart of the server', async () => {
+test('the overview keeps its data while the server is down, and recovers after a restart', async () => {
   const { page, check } = await enter(server, 'overview', { expected: /Failed to load|ERR_|WebSocket/ });
   await page.getByRole('heading', { name: 'All is well' }).waitFor();
   await page.getByRole('img', { name: /^Memory/ }).waitFor();

@@ -1,4 +1,4 @@
-// The Storage page: what takes how much, what lies in files, and whether the storages work. And the Settings page.
+// Tests the Storage page (disk usage, archive files and the health of storages) and the Settings page.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { uploaded } from '../../tests/it/lib/files.js';
@@ -9,7 +9,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 const server = await startServer();
 await fill(server);
 
-test('rows that are flushed appear as a file', async () => {
+test('flushed rows appear as an archive file with column statistics', async () => {
   const { page, check } = await enter(server, 'storage');
   const tables = page.getByRole('table', { name: 'Tables' });
   await tables.getByRole('row', { name: /shop\.orders .* 0 B archived, .* 2,000 1$/ }).waitFor();
@@ -29,7 +29,7 @@ test('rows that are flushed appear as a file', async () => {
   check();
 });
 
-longTest('who uploads much is found by the size of it', async () => {
+longTest('the usage by user lists the user with the largest uploads first', async () => {
   const scan = new File([Buffer.alloc(3_000_000, 'scan')], 'scan.txt');
   await server.root().ok("CREATE TABLE shop.scans (id INT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
   await uploaded(await server.createUser('zoe'), "INSERT INTO shop.scans VALUES (1, FILE('scan'))", { scan });
@@ -41,7 +41,7 @@ longTest('who uploads much is found by the size of it', async () => {
   check();
 });
 
-test('a storage is made, checked and dropped', async () => {
+test('a storage is created, checked and dropped', async () => {
   const { page, check } = await enter(server, 'storage');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New storage' }).click();
@@ -60,7 +60,7 @@ test('a storage is made, checked and dropped', async () => {
   check();
 });
 
-longTest('what differs from the default stands first, with the way to change it', async () => {
+longTest('changed settings are listed first, and each shows its configuration snippet', async () => {
   const { page, check } = await enter(server, 'settings');
   const settings = page.getByRole('table', { name: 'Settings of the server' });
   await settings.getByText(/^Changed: \d+ settings$/).waitFor();

@@ -1,4 +1,4 @@
-// The SQL page, from a new server to a result that moves: by mouse, and by keyboard alone.
+// Tests the SQL page, from the setup of a new server to a live result, with the mouse and with only the keyboard.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -9,10 +9,13 @@ import { longTest } from '../../tests/it/lib/long.js';
 
 const editor = (page: Page) => page.getByRole('textbox', { name: 'SQL' });
 const cell = (page: Page, text: string) => page.getByRole('gridcell', { name: text, exact: true });
-/** Wet ink: the colour of what was just written. */
+/** Returns true if the element is highlighted as recently changed. */
 const isWet = (of: Locator) => of.evaluate((element) => element.getAnimations().length > 0);
 
-/** Chooses a proposal. An Enter that comes in the moment when the list does ends the line: it was on its way before. */
+/**
+ * Accepts an autocomplete suggestion. It waits briefly, because the editor treats an Enter that arrives immediately
+ * after the list opens as a line break.
+ */
 async function accept(page: Page, name: RegExp): Promise<void> {
   await page.getByRole('option', { name }).waitFor();
   await page.waitForTimeout(100);
@@ -25,7 +28,7 @@ async function write(page: Page, sql: string): Promise<void> {
   await page.keyboard.insertText(sql);
 }
 
-test('by mouse: first login, first table, live, and another client’s row lights up', async () => {
+test('with the mouse: setup, first table, and a live result that highlights a new row', async () => {
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql', permissions: ['clipboard-write'] });
   await page.getByLabel('Your name').fill('alice');
@@ -38,7 +41,7 @@ test('by mouse: first login, first table, live, and another client’s row light
   await page.getByText('No tables yet').waitFor();
   await assertAccessible(page, 'first minute');
   await page.getByRole('button', { name: 'Run it' }).click();
-  await page.getByRole('grid', { name: 'Live result' }).waitFor(); // it ends with SUBSCRIBE TO
+  await page.getByRole('grid', { name: 'Live result' }).waitFor(); // the script ends with SUBSCRIBE TO
   await cell(page, 'Hello').waitFor();
   await page.getByRole('navigation', { name: 'Tables' }).getByRole('button', { name: 'messages user' }).waitFor();
   const alice = await server.login('alice');
@@ -53,7 +56,7 @@ test('by mouse: first login, first table, live, and another client’s row light
   await alice.ok("DELETE FROM chat.messages WHERE content = 'Hello'");
   await cell(page, 'Hello').waitFor({ state: 'detached' });
 
-  await editor(page).getByText('INSERT').click(); // the live result stays while one writes
+  await editor(page).getByText('INSERT').click(); // running a write keeps the live result open
   await page.getByRole('button', { name: 'Run', exact: true }).click();
   await page.getByText('Inserted 1 row', { exact: true }).waitFor();
   assert.ok(await isWet(cell(page, 'Hello')));
@@ -63,7 +66,7 @@ test('by mouse: first login, first table, live, and another client’s row light
   check();
 });
 
-longTest('by keyboard alone', async () => {
+longTest('with only the keyboard: setup, first table and a live result', async () => {
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
@@ -72,7 +75,7 @@ longTest('by keyboard alone', async () => {
   await keyboard.press('Tab');
   await keyboard.type('Long-Enough-7!');
   await keyboard.press('Enter');
-  await editor(page).waitFor(); // it has the focus
+  await editor(page).waitFor(); // the editor has the focus
 
   await keyboard.type('CREATE NAMESPACE a; CREATE TABLE a.t (id INT PRIMARY KEY, word TEXT)');
   await keyboard.press('Control+Shift+Enter');
@@ -81,7 +84,7 @@ longTest('by keyboard alone', async () => {
   await keyboard.type('SELECT * FROM a.t');
   await keyboard.press('Control+Enter');
   await page.getByText('0 rows').waitFor();
-  await keyboard.press('Escape'); // then Tab leaves the editor
+  await keyboard.press('Escape'); // after Escape, Tab leaves the editor
   for (const next of [page.getByRole('button', { name: 'Run' }), page.getByRole('switch', { name: 'Live' })]) {
     await keyboard.press('Tab');
     await next.and(page.locator(':focus')).waitFor();
@@ -95,7 +98,7 @@ longTest('by keyboard alone', async () => {
   check();
 });
 
-test('errors are underlined; what a script will touch is counted; a plan, a long result', async () => {
+test('errors are underlined, destructive statements are confirmed, and long results are limited', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql', { expected: /status of 400/ });
@@ -105,7 +108,7 @@ test('errors are underlined; what a script will touch is counted; a plan, a long
   assert.equal(await page.locator('.cm-lintRange-error').textContent(), 'nme');
   await page.getByRole('tab', { name: '3 SELECT 3' }).click();
   await page.getByText('Not run').waitFor();
-  await write(page, 'BEGIN; SELECT 1; SELECT nme FROM shop.orders; COMMIT;'); // one request
+  await write(page, 'BEGIN; SELECT 1; SELECT nme FROM shop.orders; COMMIT;'); // sent as one request
   await page.keyboard.press('Control+Shift+Enter');
   await page.locator('.cm-lintRange-error').getByText('nme').waitFor();
 
@@ -113,7 +116,7 @@ test('errors are underlined; what a script will touch is counted; a plan, a long
   await page.keyboard.press('Control+Enter');
   await page.getByText('There is shop.orders').waitFor();
   await write(page, 'SELECT * FROM ');
-  await page.keyboard.type('ord'); // nobody thinks of the namespace first
+  await page.keyboard.type('ord'); // a table is suggested without typing its namespace
   await page.getByRole('option', { name: /^shop\.orders/ }).click();
   await editor(page).getByText('SELECT * FROM shop.orders').waitFor();
 
@@ -129,7 +132,7 @@ test('errors are underlined; what a script will touch is counted; a plan, a long
   await write(page, 'DELETE FROM shop.orders WHERE id < 1');
   await page.keyboard.press('Control+Enter');
   await page.getByText('Deleted 0 rows').waitFor();
-  await write(page, 'DROP NAMESPACE shop'); // is asked about each time
+  await write(page, 'DROP NAMESPACE shop'); // DROP is confirmed every time
   await page.keyboard.press('Control+Enter');
   await warning.getByRole('button', { name: 'Cancel' }).click();
   assert.deepEqual((await server.root().ok('SELECT count(*) FROM shop.orders')).rows, [['2000']]);
@@ -147,7 +150,7 @@ test('errors are underlined; what a script will touch is counted; a plan, a long
   check();
 });
 
-longTest('what was run before comes back, and so does what was being written', async () => {
+longTest('earlier queries can be recalled from the history without losing the draft', async () => {
   const server = await startServer();
   const { page, check } = await enter(server, 'sql', { expected: /status of 400/ });
   const { keyboard } = page;
@@ -171,16 +174,16 @@ longTest('what was run before comes back, and so does what was being written', a
   await cell(page, '100').waitFor();
   await page.getByRole('tab', { name: 'Query' }).first().click();
   await has('SELECT a draft');
-  await keyboard.press('Control+z'); // also in a tab that one comes back to
+  await keyboard.press('Control+z'); // the undo history survives switching tabs
   await has('SELECT 41');
 
   await write(page, 'SELECT 1 +');
   await keyboard.press('Control+Enter');
-  await page.getByText('syntax error at the end of the statement').waitFor(); // not at the LIMIT that nobody wrote
+  await page.getByText('syntax error at the end of the statement').waitFor(); // not at the added LIMIT
   check();
 });
 
-longTest('what runs again says nothing of the run that it ends', async () => {
+longTest('running a query again does not report the cancellation of the previous run', async () => {
   const server = await startServer();
   const { page, check } = await enter(server, 'sql');
   await write(page, 'SELECT count(*) FROM generate_series(1, 3000000000) AS g(i)');
@@ -194,7 +197,7 @@ longTest('what runs again says nothing of the run that it ends', async () => {
   check();
 });
 
-longTest('a click on a table shows its rows, unless something is written', async () => {
+longTest('clicking a table shows its rows only if the editor is empty', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -207,7 +210,7 @@ longTest('a click on a table shows its rows, unless something is written', async
   check();
 });
 
-longTest('functions are proposed, and columns of the tables that a statement names', async () => {
+longTest('autocomplete suggests functions and the columns of the tables in the statement', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -225,14 +228,14 @@ longTest('functions are proposed, and columns of the tables that a statement nam
   await write(page, '');
   await keyboard.type('SELECT * FROM shop.orders ORDER BY id');
   await page.getByRole('option', { name: /^id/ }).waitFor();
-  await keyboard.press('Enter'); // the word is written: a new line begins
+  await keyboard.press('Enter'); // the word is complete, so Enter starts a new line
   await keyboard.type('DESC LIMIT 1');
   await keyboard.press('Control+Enter');
   await cell(page, '2000').waitFor();
   check();
 });
 
-longTest('two windows write the same drafts; a file is called as what is in it', async () => {
+longTest('two windows share their drafts, and an exported file is named after its table', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -257,7 +260,7 @@ longTest('two windows write the same drafts; a file is called as what is in it',
   check();
 });
 
-longTest('the server goes away, and comes back', async () => {
+longTest('a page that failed to load during an outage loads when the server is back', async () => {
   const server = await startServer();
   const { page } = await enter(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();
@@ -269,10 +272,10 @@ longTest('the server goes away, and comes back', async () => {
   await page.getByText('The server does not answer').waitFor();
   await server.start();
   await page.getByText('The server does not answer').waitFor({ state: 'detached' });
-  await editor(page).waitFor(); // the page that could not be loaded
+  await editor(page).waitFor(); // the SQL page, which had failed to load
 });
 
-test('an exported result has the digits that the server sent', async () => {
+test('an exported result keeps every digit that the server sent', async () => {
   const server = await startServer();
   const { page, check } = await enter(server, 'sql');
   await write(page, `SELECT 9007199254740993 AS n, '{"n": 12345678901234567890}'::JSON AS j, DATE '1969-07-20' AS d`);

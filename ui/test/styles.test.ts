@@ -1,4 +1,5 @@
-// Styles of a page stay loaded when it is left: what they begin with has to be the page's own.
+// A page's styles stay loaded after the user leaves the page, so its selectors must start with a class that no other
+// page uses.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -7,7 +8,7 @@ const root = new URL('../src/', import.meta.url);
 const files = readdirSync(root, { recursive: true }).map(String).filter((path) => path.endsWith('.css'));
 const ownerOf = (path: string) => /^pages\/\w+/.exec(path)?.[0] ?? 'all pages';
 
-test('a class that rules begin with belongs to one page, or to all', () => {
+test('the first class of every CSS selector belongs to one page or to the shared styles', () => {
   const owners = new Map<string, Set<string>>();
   for (const path of files) {
     for (const [, name] of readFileSync(new URL(path, root), 'utf8').matchAll(/^ *\.([\w-]+)/gm)) {

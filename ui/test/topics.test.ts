@@ -1,4 +1,4 @@
-// Topics: what is published is seen, and a group can be set back.
+// Tests the Topics page: sources, messages, consumer groups, dead letters and standing queries.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { movedClock } from '../../tests/it/lib/clock.js';
@@ -9,7 +9,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 const server = await startServer();
 await fill(server);
 
-test('from a new topic to a group that reads it once more', async () => {
+test('a topic is created, receives messages, and has the offset of a group reset', async () => {
   const root = server.root();
   const { page, check } = await enter(server, 'topics');
   const dialog = page.getByRole('dialog');
@@ -30,7 +30,7 @@ test('from a new topic to a group that reads it once more', async () => {
   await page.getByRole('button', { name: 'Publish' }).click();
   await dialog.getByLabel('Payload').fill('{"by": "hand"}');
   await dialog.getByRole('button', { name: 'Publish' }).click();
-  await messages.getByRole('row').nth(1).getByText('by').waitFor(); // the newest stands first
+  await messages.getByRole('row').nth(1).getByText('by').waitFor(); // the newest message is listed first
   await messages.getByRole('link', { name: '0', exact: true }).click();
   await page.getByRole('complementary', { name: 'Message 0' }).getByText('"role": "user"').waitFor();
   await page.getByRole('button', { name: 'The row as it is now' }).waitFor();
@@ -50,7 +50,7 @@ test('from a new topic to a group that reads it once more', async () => {
   check();
 });
 
-longTest('what a group gave up is read where it went, and sent again', async () => {
+longTest('a message in a dead-letter topic is inspected and republished', async () => {
   const root = server.root();
   await root.all(`CREATE TOPIC shop.failed; CREATE TOPIC shop.events WITH (max_deliveries = 1,
     visibility_timeout_seconds = 1, dead_letter = 'shop.failed');
@@ -61,7 +61,7 @@ longTest('what a group gave up is read where it went, and sent again', async () 
   const letters = page.getByRole('table', { name: 'Messages' });
   await letters.getByRole('row', { name: /mailer not acknowledged/ }).getByRole('link').click();
   const letter = page.getByRole('complementary', { name: 'Message 0' });
-  await letter.getByText('"total": 12345678901234567890.10').waitFor(); // digit by digit
+  await letter.getByText('"total": 12345678901234567890.10').waitFor(); // every digit is preserved
   await assertAccessible(page, 'a dead letter');
   await letter.getByRole('button', { name: 'Send again' }).click();
   await dialog.getByRole('button', { name: 'Send again' }).click();
@@ -87,7 +87,7 @@ longTest('what a group gave up is read where it went, and sent again', async () 
   check();
 });
 
-longTest('a group that is stuck: from the overview to the message, which is delivered again or skipped', async () => {
+longTest('the overview links a stuck group to its message, which is redelivered or skipped', async () => {
   const clock = movedClock();
   const late = await startServer({ env: clock.env });
   const root = late.root();
@@ -110,14 +110,14 @@ longTest('a group that is stuck: from the overview to the message, which is deli
   assert.deepEqual((await get()).map(({ offset, delivery_count: n }) => [offset, n]), [['0', 2]]);
 
   await panel.getByText('handed out 2 times').waitFor();
-  await panel.getByRole('button', { name: 'Skip it' }).click(); // although a worker holds it
+  await panel.getByRole('button', { name: 'Skip it' }).click(); // although a consumer has a lease on it
   await dialog.getByRole('button', { name: 'Skip message' }).click();
   await panel.getByText('has not got past it').waitFor({ state: 'detached' });
   assert.deepEqual((await get()).map(({ offset }) => offset), ['1']);
   check();
 });
 
-longTest('a standing query is added to a topic, feeds it, and is dropped', async () => {
+longTest('a standing query is added to a topic, publishes a message, and is dropped', async () => {
   const root = server.root();
   await root.ok('CREATE TOPIC shop.large');
   const { page, check } = await enter(server, 'topics/shop.large/sources');

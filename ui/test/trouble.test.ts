@@ -1,4 +1,5 @@
-// What others do to the page: users who write what they like, servers that fall silent, clocks that are wrong.
+// Tests the console under adverse conditions: floods of rows, hostile names, an unresponsive server, malformed or lost
+// responses, and a wrong clock.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { longTest } from '../../tests/it/lib/long.js';
@@ -12,7 +13,7 @@ before(async () => {
 });
 after(async () => server.stop());
 
-longTest('more rows than anybody reads do not pile up in the page', async () => {
+longTest('the grid keeps a bounded number of rows when thousands are inserted', async () => {
   await server.root().all(`CREATE TABLE e.flood (id BIGINT PRIMARY KEY, t TEXT);
     INSERT INTO e.flood VALUES (-1, 'first')`);
   const { page, check } = await enter(server, 'data/e.flood');
@@ -21,7 +22,7 @@ longTest('more rows than anybody reads do not pile up in the page', async () => 
   await page.getByText('5,001 rows').waitFor();
   const grid = page.getByRole('grid');
   assert.ok(Number(await grid.getAttribute('aria-rowcount')) < 2100);
-  while (Number(await grid.getAttribute('aria-rowcount')) < 5002) { // none is lost: they are read again
+  while (Number(await grid.getAttribute('aria-rowcount')) < 5002) { // evicted rows are loaded again
     await grid.press('Control+End');
   }
   await grid.press('Control+End');
@@ -29,7 +30,7 @@ longTest('more rows than anybody reads do not pile up in the page', async () => 
   check();
 });
 
-longTest('a server that hangs is told from one that works', async () => {
+longTest('a server that hangs is reported as not responding', async () => {
   const { page, check } = await enter(server, 'overview', { expected: /ERR_|Failed to load/ });
   process.kill(server.pid, 'SIGSTOP');
   try {
@@ -41,7 +42,7 @@ longTest('a server that hangs is told from one that works', async () => {
   check();
 });
 
-longTest('a clock that is days ahead costs no login for each request', async () => {
+longTest('a clock that is days ahead does not cause a token refresh for every request', async () => {
   const { page, check } = await enter(server, 'settings');
   await page.addInitScript({ content: 'const now = Date.now; Date.now = () => now() + 9 * 86_400_000;' });
   let renewals = 0;
@@ -57,7 +58,7 @@ longTest('a clock that is days ahead costs no login for each request', async () 
   check();
 });
 
-test('a statement is read as it runs, whatever a name does to the text', async () => {
+test('a bidirectional control character in a name is made visible in the statement', async () => {
   await server.root().ok("CREATE USER 'a\u202eb' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await enter(server, `users/${encodeURIComponent('a\u202eb')}`);
   await page.getByRole('complementary').getByRole('button', { name: 'Drop user' }).click();
@@ -65,7 +66,7 @@ test('a statement is read as it runs, whatever a name does to the text', async (
   check();
 });
 
-longTest('an answer that makes no sense breaks one page, until the next one', async () => {
+longTest('a malformed response shows an error on the page, and a retry recovers', async () => {
   const { page, check } = await enter(server, 'sql');
   const answer = { schema: [{ name: 'x', data_type: 'Later', index: 0 }], rows: [[{}]], row_count: 1 };
   await page.route('**/v1/api/sql', (route) => route.fulfill({ json: { status: 'success', results: [answer] } }));
@@ -77,7 +78,7 @@ longTest('an answer that makes no sense breaks one page, until the next one', as
   check();
 });
 
-test('who gets no answer to a write is told that it may have been done', async () => {
+test('when the response to a write is lost, the error says that it may have been applied', async () => {
   await server.root().ok('CREATE TABLE e.unsure (id INT PRIMARY KEY)');
   const { page, check } = await enter(server, 'sql', { expected: /ERR_FAILED/ });
   await page.route('**/v1/api/sql', async (route) => {

@@ -1,4 +1,5 @@
-// An edit hits the row that is shown, once, and changes nothing else: whatever the values are and the network does.
+// Tests that an edit in the grid is applied exactly once to the displayed row and changes nothing else, for any values
+// and despite network failures.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Page } from 'playwright-core';
@@ -17,7 +18,7 @@ after(async () => server.stop());
 const make = (script: string) => server.root().all(script);
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
-longTest('ends of lines stay as they are where nothing was typed', async () => {
+longTest('an edit preserves the line endings in the unchanged parts of a value', async () => {
   await make(`CREATE TABLE d.lines (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.lines VALUES (1, E'a\\r\\nb\\nc\\r\\nd')`);
   const { page, check } = await enter(server, 'data/d.lines');
@@ -30,7 +31,7 @@ longTest('ends of lines stay as they are where nothing was typed', async () => {
   check();
 });
 
-longTest('a row without a key is one row, whoever has written it', async () => {
+longTest('a row without a primary key is shown once after updates by any client', async () => {
   await make("CREATE TABLE d.free (t TEXT, n INT); INSERT INTO d.free VALUES ('one', 1), ('two', 2)");
   const { page, check } = await enter(server, 'data/d.free');
   await cell(page, 'one').waitFor();
@@ -45,7 +46,7 @@ longTest('a row without a key is one row, whoever has written it', async () => {
   check();
 });
 
-longTest('a FLOAT is found by its value', async () => {
+longTest('a row with a FLOAT primary key can be filtered and edited', async () => {
   await make("CREATE TABLE d.floats (f FLOAT PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
   const { page, check } = await enter(server, 'data/d.floats?f=f:eq:0.1');
   await write(page, 'a', 'x');
@@ -54,7 +55,7 @@ longTest('a FLOAT is found by its value', async () => {
   check();
 });
 
-test('rows are written once, also when the answer is lost', async () => {
+test('edits are applied once, even when responses are lost', async () => {
   await make(`CREATE TABLE d.lost (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT);
     INSERT INTO d.lost VALUES (1, 'old')`);
   const { page, check } = await enter(server, 'data/d.lost', { expected: /ERR_FAILED/ });
@@ -81,7 +82,7 @@ test('rows are written once, also when the answer is lost', async () => {
   check();
 });
 
-test('what was meant for one user is not written for another, whatever their name', async () => {
+test('unsaved edits stay with their user, even if another user is named "undefined"', async () => {
   await make(`CREATE TABLE d.own (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER');
     CREATE USER 'undefined' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`);
   const { page, check } = await enter(server, 'data/d.own');
@@ -97,7 +98,7 @@ test('what was meant for one user is not written for another, whatever their nam
   check();
 });
 
-longTest('rows of a stream are written one by one', async () => {
+longTest('several new rows can be saved to a STREAM table', async () => {
   await make("CREATE TABLE d.stream (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 1000)");
   const { page, check } = await enter(server, 'data/d.stream');
   for (const id of ['1', '2']) {
@@ -111,7 +112,7 @@ longTest('rows of a stream are written one by one', async () => {
   check();
 });
 
-longTest('what is typed into a row that goes meanwhile hits no other row', async () => {
+longTest('text typed into a row that is deleted concurrently is not applied to another row', async () => {
   await make(`CREATE TABLE d.going (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.going VALUES (1, 'a'), (2, 'b'), (3, 'c')`);
   const { page, check } = await enter(server, 'data/d.going');
@@ -130,11 +131,11 @@ longTest('what is typed into a row that goes meanwhile hits no other row', async
   await page.keyboard.press(' ');
   await make("INSERT INTO d.going VALUES (0, 'new')");
   await cell(page, 'new').waitFor();
-  await page.getByRole('dialog').getByText('c', { exact: true }).waitFor(); // the value that somebody reads
+  await page.getByRole('dialog').getByText('c', { exact: true }).waitFor(); // the dialog still shows the same value
   check();
 });
 
-longTest('a reload does not lose what was not sent yet, unless one wants to', async () => {
+longTest('a reload with unsaved edits requires confirmation', async () => {
   await make('CREATE TABLE d.kept (id INT PRIMARY KEY)');
   const { page, check } = await enter(server, 'data/d.kept');
   await page.getByRole('button', { name: 'New row' }).click();

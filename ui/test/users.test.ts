@@ -1,4 +1,4 @@
-// The Users page: accounts are made, changed, dropped and brought back; what is stored for somebody can be taken along.
+// Tests the Users page: creating, changing, dropping and restoring accounts, downloading exports, and ending sessions.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -7,7 +7,7 @@ import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
-test('an account from its first password to its erasure', async () => {
+test('an account is created, changed, dropped, restored and erased', async () => {
   const { page, check } = await enter(server, 'users');
   const dialog = page.getByRole('dialog');
   const act = async (name: string) => {
@@ -44,7 +44,7 @@ test('an account from its first password to its erasure', async () => {
   check();
 });
 
-test('an export is downloaded', async () => {
+test('a user data export can be downloaded', async () => {
   const erin = await server.createUser('erin');
   await erin.ok('EXPORT USER DATA');
   const { page, check } = await enter(server, 'users/erin');
@@ -54,7 +54,7 @@ test('an export is downloaded', async () => {
   check();
 });
 
-longTest('a session is ended from here', async () => {
+longTest('an administrator ends the session of another user', async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await enter(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Logged in' });

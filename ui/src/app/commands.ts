@@ -1,11 +1,11 @@
-// What can be done and gone to from anywhere: Ctrl+K lists it. Parts of the page add their own while they are there.
+// Registry of the commands in the command palette (Ctrl+K). A component registers its commands while it is mounted.
 import { signal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 import type { IconName } from '../parts/Icon.js';
 
 export interface Command {
   title: string;
-  /** What kind of thing it is, or where it leads. */
+  /** Secondary text in the palette, such as the type of the object that the command opens. */
   note?: string;
   icon?: IconName;
   keys?: string;

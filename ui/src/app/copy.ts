@@ -1,4 +1,6 @@
-/** Puts a text on the clipboard; also on a page without HTTPS, which has no `navigator.clipboard`. */
+/**
+ * Copies a string to the clipboard. Falls back to `execCommand` without HTTPS, where `navigator.clipboard` is missing.
+ */
 export async function copyText(text: string): Promise<void> {
   if (navigator.clipboard) {
     return navigator.clipboard.writeText(text);

@@ -1,15 +1,15 @@
-// Keys. What can be pressed is declared where it works, with what it does: `?` lists it.
+// Keyboard shortcuts. Each component registers its shortcuts with a label, and the help dialog (`?`) lists them.
 import { signal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 
 export interface Key {
-  /** `r`, `?`, `Ctrl+K`, `Alt+ArrowUp`, or two in a row: `g s`. On a Mac, ⌘ is taken for Ctrl. */
+  /** The key, combination or two-key sequence: `r`, `?`, `Ctrl+K`, `Alt+ArrowUp`, `g s`. On a Mac, ⌘ counts as Ctrl. */
   keys: string;
-  /** What it does, in a few words. */
+  /** Short description for the help dialog. */
   does: string;
-  /** Nothing for keys that the element itself handles: they are only listed. */
+  /** The handler. Omit it if the focused element handles the key; the shortcut is then only listed in the help. */
   run?: () => void;
-  /** Also while something is typed. */
+  /** If true, the shortcut also works while an input field has the focus. */
   always?: boolean;
 }
 export interface KeyGroup {
@@ -17,7 +17,7 @@ export interface KeyGroup {
   keys: Key[];
 }
 
-/** Those that work now. The latest wins. */
+/** The shortcuts that are currently registered. If two use the same key, the one registered last takes precedence. */
 export const keyGroups = signal<KeyGroup[]>([]);
 
 const SECOND_KEY_MS = 1200;
@@ -25,10 +25,12 @@ let first = { key: '', at: 0 };
 
 const isMac = /Mac|iPhone|iPad/.test(navigator.platform);
 
-/** Alt and a letter is that letter's key, also from cells, where letters are typed. */
+/**
+ * Returns the key of an event. Alt plus a letter counts as that letter, so that shortcuts also work in editable cells.
+ */
 export function letterOf({ altKey, ctrlKey, metaKey, code, key }: KeyboardEvent): string {
   const [, plain] = /^Key(\w)$/.exec(code) ?? [];
-  return altKey && !ctrlKey && !metaKey && isMac && plain ? plain.toLowerCase() : key; // ⌥ writes other signs there
+  return altKey && !ctrlKey && !metaKey && isMac && plain ? plain.toLowerCase() : key; // on a Mac, ⌥ changes event.key
 }
 
 function nameOf(event: KeyboardEvent): string {
@@ -47,7 +49,7 @@ function isTyping(event: KeyboardEvent): boolean {
     (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
 }
 
-/** While a dialog is open the page behind it has no keys. */
+/** Returns true if a modal dialog is open, which disables the shortcuts of the page. */
 const isCovered = () => document.querySelector('dialog:modal') !== null;
 
 addEventListener('keydown', (event) => {
@@ -66,7 +68,7 @@ addEventListener('keydown', (event) => {
   }
 });
 
-/** These keys work as long as the component is there. */
+/** Registers a group of shortcuts while the component is mounted. */
 export function useKeys(title: string, keys: Key[]): void {
   const latest = useRef(keys);
   latest.current = keys;
@@ -84,7 +86,7 @@ export function useKeys(title: string, keys: Key[]): void {
   }, [title]);
 }
 
-/** As it is written on this machine's keyboard. */
+/** Returns the labels of a shortcut for the current platform, one per key press. */
 export function shownKeys(keys: string): string[] {
   const signs: Record<string, string> = {
     Ctrl: isMac ? '⌘' : 'Ctrl', Alt: isMac ? '⌥' : 'Alt', Shift: isMac ? '⇧' : 'Shift', Enter: '↵', Escape: 'Esc',

@@ -1,7 +1,7 @@
-// From any page to a statement in the studio.
+// Lets any page open a statement in the SQL editor.
 import { go, href } from './route.js';
 
-/** In a tab of its own. Without `params` nothing runs yet; a query that has them runs at once. */
+/** Opens `sql` in its own editor tab. The statement runs immediately only if `params` is given. */
 export async function openSql(sql: string, name?: string, params?: string[]): Promise<void> {
   const { open } = await import('../pages/sql/studio.js');
   open(sql, name, params !== undefined, params);

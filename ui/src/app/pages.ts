@@ -1,17 +1,17 @@
-// All pages. To add one: a line here, and its folder or file in src/pages/. Each is loaded when it is first opened.
+// The list of pages. To add a page, add an entry here and a file or directory in src/pages/. Pages are loaded lazily.
 import type { ComponentType } from 'preact';
 import type { IconName } from '../parts/Icon.js';
 
 export interface PageInfo {
-  /** Its address: `#/jobs`. */
+  /** First segment of the route, such as `jobs` in `#/jobs`. */
   path: string;
   title: string;
   icon: IconName;
-  /** After `g`, it leads there. */
+  /** The key that opens the page when it is pressed after `g`. */
   key: string;
-  /** Set apart from those above it. */
+  /** If true, the sidebar leaves a gap above this entry. */
   apart?: boolean;
-  /** Only dba and system see it. */
+  /** If true, only the dba and system roles can see the page. */
   admin?: boolean;
   load: () => Promise<{ default: ComponentType }>;
 }

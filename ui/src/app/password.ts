@@ -1,4 +1,7 @@
-/** 20 letters and digits without those that look alike, 115 bits; one of each kind that a server may ask for. */
+/**
+ * Generates a random password of 20 letters and digits (115 bits), without characters that are easily confused. It
+ * always contains a lowercase letter, an uppercase letter, a digit and a hyphen, to satisfy password rules.
+ */
 export function newPassword(): string {
   const signs = 'abcdefghjkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789';
   const random = crypto.getRandomValues(new Uint32Array(20));

@@ -1,18 +1,19 @@
-// A login at an identity provider, by code with PKCE. The page leaves for the provider and is loaded again on its way
-// back; the tab's storage keeps the verifier meanwhile. The server exchanges the code, so the page asks nobody else.
+// Login through an identity provider, using the authorization code flow with PKCE. The browser navigates to the
+// provider and reloads the console on return, so the verifier is kept in sessionStorage. The server exchanges the code,
+// so the console sends no requests to other origins.
 import { base } from './server.js';
 
 const KEY = 'kalamdb.login';
 const redirect_uri = `${base}/ui/`;
 
-/** Browsers give a page the hash function only over HTTPS and on localhost. */
+/** PKCE needs `crypto.subtle`, which browsers provide only over HTTPS and on localhost. */
 export const canUseProviders = isSecureContext;
 
 const encode = (bytes: Uint8Array) =>
   btoa(String.fromCharCode(...bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
 const random = () => encode(crypto.getRandomValues(new Uint8Array(32)));
 
-/** The body for `authorize`. */
+/** Saves the login state in sessionStorage and returns the request body for the `authorize` endpoint. */
 export async function beginLogin(provider: string) {
   const [state, verifier] = [random(), random()];
   const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(verifier));
@@ -22,7 +23,10 @@ export async function beginLogin(provider: string) {
 
 export const isBackFromProvider = () => new URLSearchParams(location.search).has('state');
 
-/** The body for `exchange`, and the page that was asked for. Takes the code out of the address. */
+/**
+ * Validates the provider's redirect and removes the code from the URL. Returns the request body for the `exchange`
+ * endpoint and the page that the user originally requested. Throws if the login failed.
+ */
 export function endLogin() {
   const query = new URLSearchParams(location.search);
   const begun = JSON.parse(sessionStorage.getItem(KEY) ?? '{}') as Record<string, string>;

@@ -1,15 +1,16 @@
-// Which page is shown: `#/data/chat.messages?filter=…`. Behind `#`, so that any path of a proxy will do.
+// Hash-based routing, such as `#/data/chat.messages?filter=…`. Using the URL fragment lets the console work under any
+// proxy path.
 import { signal } from '@preact/signals';
 
 export interface Route {
-  /** The first part: which page. */
+  /** The first path segment, which selects the page. */
   page: string;
-  /** The others: what it shows. */
+  /** The remaining path segments, which the page interprets. */
   rest: string[];
   query: URLSearchParams;
 }
 
-/** Addresses are written by people too: what cannot be decoded stays as it is. */
+/** Decodes a path segment. Returns it unchanged if it is malformed, because users can edit the URL. */
 function decode(part: string): string {
   try {
     return decodeURIComponent(part);

@@ -1,23 +1,23 @@
-// The server that this page came from: one client for everything, and whether the server can be reached.
+// The shared client for the server that serves this page, and detection of server outages.
 import { signal } from '@preact/signals';
 import { createClient, type AuthProvider, type Client, type KalamError } from '@kalamdb/client';
 
-/** Where the API is: beside the folder of this page, whatever path a proxy has put before both. */
+/** Base URL of the API: the parent directory of this page, including any path prefix added by a proxy. */
 export const base = new URL('..', document.baseURI).href.replace(/\/$/, '');
 
-/** Since when the server does not answer. */
+/** Set while the server is unreachable, to the start of the outage and the time of the next health check. */
 export const away = signal<{ since: number; next: number } | undefined>();
-/** Rises when the server is back, and after each act: what was loaded before is loaded again. */
+/** Incremented when the server recovers and after each action, which makes all components reload their data. */
 export const returns = signal(0);
 
-/** Whatever asks the server goes through here, so that the page knows when it is gone. */
+/** The client for all requests. Using it lets the console detect an outage. */
 export let client: Client;
 
-/** Who has not answered by then may be gone without a word: a cable, a sleep, a process that hangs. */
+/** A request that takes longer triggers a health check, because a lost network or a hung server causes no error. */
 const PATIENCE_MS = 8000;
 const HEALTH_MS = 4000;
 
-/** Waits for an answer, and finds out whether the server is gone when none comes. */
+/** Awaits a response, and starts a health check if it is late or fails with a network error. */
 export async function heard<T>(answer: Promise<T>): Promise<T> {
   const late = setTimeout(() => void look(), PATIENCE_MS);
   try {
@@ -33,7 +33,10 @@ export async function heard<T>(answer: Promise<T>): Promise<T> {
 }
 const READS = /^\s*(select|show|describe|explain|values|table)\b/i;
 
-/** Of a statement that has got no answer nobody knows whether it has run: who sends it again may do it twice. */
+/**
+ * Wraps a query method with outage detection. If a write fails with a network error, its outcome is unknown and a retry
+ * could apply it twice, so a warning is appended to the error message.
+ */
 const noticing = <Call extends (...of: never[]) => Promise<unknown>>(call: Call) =>
   ((...of) => heard(call(...of)).catch((error: KalamError) => {
     if (error.code === 'NETWORK' && !READS.test(String(of[0]))) {
@@ -53,7 +56,7 @@ let looking: Promise<void> | undefined;
 const isHere = () => fetch(`${base}/health`, { cache: 'no-store', signal: AbortSignal.timeout(HEALTH_MS) })
   .then(({ status }) => status < 502, () => false);
 
-/** Asks for the server's health until it answers; the page says so meanwhile. */
+/** Polls the health endpoint with backoff and resolves when the server responds. Sets `outage` in the meantime. */
 export function look(): Promise<void> {
   return looking ??= (async () => {
     for (let i = 0; !(await isHere()); i++) {

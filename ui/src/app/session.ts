@@ -1,5 +1,6 @@
-// Who we are. The access token lives in memory only; a reload, and its end, get a new one by the HttpOnly cookie. When
-// the session itself has ended, the page stays as it is and whatever waits for the server goes on after a login.
+// The login session. The access token is kept only in memory; after a reload or when it expires, a new one is obtained
+// with the HttpOnly refresh cookie. If the session itself expires, the page keeps its state, and pending requests
+// resume after the next login.
 import { signal } from '@preact/signals';
 import { Auth, KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
 import { post } from '@kalamdb/client/http';
@@ -12,18 +13,18 @@ import { stored } from './settings.js';
 
 export type Session =
   | { state: 'starting' }
-  /** Nobody has a password yet. */
+  /** The server needs its initial setup, because no administrator has a password yet. */
   | { state: 'new' }
   | { state: 'out'; why?: string }
-  /** `ended`: a login is needed to go on. */
+  /** Logged in. `ended` is true if the session has expired and the user must log in again. */
   | { state: 'in'; user: User; ended?: boolean };
 
 export const session = signal<Session>({ state: 'starting' });
 
-/** Names of the identity providers at which one can log in. */
+/** Names of the identity providers that are available for login. */
 export const providers = signal<string[]>([]);
 
-/** Who was here last: whether it is worth asking for a new token, and the name in the form. */
+/** Name of the last user. It prefills the login form, and a token refresh is attempted at startup only if it is set. */
 const lastUser = stored('user', '');
 export const nameOfLast = () => lastUser.value;
 
@@ -39,7 +40,7 @@ function enter({ user, access_token }: LoginResponse): void {
   token = access_token;
   lastUser.value = nameOfAccount({ user_id: user.id, email: user.email });
   if (value.state === 'in' && value.user.id !== user.id) {
-    session.value = { state: 'starting' }; // nothing of the other user's page may stay
+    session.value = { state: 'starting' }; // clears the previous user's data from the page
     location.reload();
     return;
   }
@@ -52,7 +53,10 @@ async function renew(): Promise<void> {
   enter(await call<LoginResponse>('refresh'));
 }
 
-/** What the client asks before each connection, and when a token is about to end or was refused. */
+/**
+ * Supplies a token to the client, which calls this before each connection and when its token is about to expire or was
+ * rejected. If the session has expired, waits until the user logs in again.
+ */
 async function credentials(): Promise<AuthCredentials> {
   if (!token) {
     try {
@@ -76,7 +80,7 @@ export async function logIn(user: string, password: string): Promise<void> {
   enter(await call<LoginResponse>('login', { user, password }));
 }
 
-/** Leaves the page. */
+/** Starts a login by navigating to the identity provider. */
 export async function logInAt(provider: string): Promise<void> {
   location.assign((await call<{ url: string }>('authorize', await beginLogin(provider))).url);
 }
@@ -87,24 +91,24 @@ export async function setUp(user: string, password: string, rootPassword: string
 }
 
 export async function changePassword(old: string, fresh: string): Promise<void> {
-  await renew(); // the token that there was is with the client
+  await renew(); // the previous token was handed over to the client
   enter(await call<LoginResponse>('password', { old_password: old, new_password: fresh }));
 }
 
-/** Of all tabs; the others first, which would ask with a token that is none any more. */
+/** Logs out in all tabs. The other tabs are notified first, so that they do not send requests with a revoked token. */
 export async function logOut(): Promise<void> {
   lastUser.value = '';
   tabs.postMessage('out');
-  await call('logout').catch(() => undefined); // the cookies' tokens end by themselves
+  await call('logout').catch(() => undefined); // on failure, the cookie tokens still expire
   location.reload();
 }
 tabs.onmessage = () => location.reload();
 
-/** What `kalam ui` puts into the address: good for one login. */
+/** Returns the single-use login code that `kalam ui` puts in the URL, if there is one. */
 const codeInAddress = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
-addEventListener('hashchange', () => codeInAddress() && location.reload()); // pasted into a page that stands
+addEventListener('hashchange', () => codeInAddress() && location.reload()); // code pasted into an open tab
 
-/** Whether the server is new; finds the providers. */
+/** Loads the list of identity providers, and returns true if the server needs its initial setup. */
 async function askStatus(): Promise<boolean> {
   const status: { needs_setup?: boolean; providers?: { name: string }[] } =
     await fetch(`${base}/v1/api/auth/status`).then((r) => r.json(), () => ({}));
@@ -119,7 +123,7 @@ export async function start(): Promise<void> {
   connect(credentials);
   try {
     if (code) {
-      go('#/', { replace: true }); // nothing of it stays in the history
+      go('#/', { replace: true }); // keeps the code out of the browser history
       return enter(await call<LoginResponse>('login', { code }));
     }
     if (back) {
@@ -142,13 +146,16 @@ export async function start(): Promise<void> {
   session.value = (await askStatus()) ? { state: 'new' } : { state: 'out', why };
 }
 
-/** Whether the user may see what concerns everybody. */
+/** Returns true if the user has the dba or system role, which can see server-wide data. */
 export function isAdmin(): boolean {
   const { value } = session;
   return value.state === 'in' && (value.user.role === 'dba' || value.user.role === 'system');
 }
 
-/** The least role: it writes rows of its own, makes no tables, and has of shared ones what policies open. */
+/**
+ * Returns true for the least privileged role, `user`. It can write its own rows, cannot create tables, and can access
+ * shared tables as far as their policies allow.
+ */
 export function isUser(): boolean {
   const { value } = session;
   return value.state === 'in' && value.user.role === 'user';

@@ -1,4 +1,4 @@
-// What this browser remembers.
+// Preferences that are stored in the browser.
 import { effect, signal, type Signal } from '@preact/signals';
 
 const PREFIX = 'kalamdb.';
@@ -11,7 +11,9 @@ function read<T>(name: string, otherwise: T, storage: Storage): T {
   }
 }
 
-/** A signal that is kept over reloads. All windows have the same; with `sessionStorage` each has its own. */
+/**
+ * Returns a signal whose value persists across reloads. It is shared by all tabs, unless `storage` is sessionStorage.
+ */
 export function stored<T>(name: string, otherwise: T, storage = localStorage): Signal<T> {
   const value = signal(read(name, otherwise, storage));
   addEventListener('storage', ({ key, storageArea: area }) => {
@@ -23,13 +25,13 @@ export function stored<T>(name: string, otherwise: T, storage = localStorage): S
     try {
       storage.setItem(PREFIX + name, JSON.stringify(value.value));
     } catch {
-      // full, or forbidden: it holds until the next reload
+      // Storage is full or blocked, so the value lasts only until the next reload.
     }
   });
   return value;
 }
 
-/** 128 random bits. `crypto.randomUUID` is not there on pages without HTTPS. */
+/** Returns 128 random bits in hexadecimal. `crypto.randomUUID` is not used because it requires HTTPS. */
 export const newId = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
@@ -39,5 +41,5 @@ effect(() => {
   document.documentElement.dataset.theme = theme.value;
 });
 
-/** Whether times are shown in this machine's zone; else in UTC. */
+/** If true, times are shown in the browser's time zone instead of UTC. */
 export const localTime = stored('localTime', false);

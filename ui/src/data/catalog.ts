@@ -1,5 +1,5 @@
-// What the database holds: namespaces, tables and their columns. One for the whole page; read again after statements
-// that change it, when somebody comes back to the page, and while `useCatalog` watches it.
+// The catalog of namespaces, tables and columns, shared by all pages. It is reloaded after DDL statements, when the
+// browser tab becomes visible, and when `useCatalog` detects a change.
 import { signal } from '@preact/signals';
 import type { DataType } from '@kalamdb/client';
 import { useEffect } from 'preact/hooks';
@@ -11,17 +11,19 @@ export interface TableColumn {
   type: DataType;
   key: boolean;
   nullable: boolean;
-  /** What a new row has there when nothing is said. */
+  /** The column's default value or expression. */
   default?: string;
 }
 export interface Table {
   namespace: string;
   name: string;
-  /** `user`, `shared`, `stream`, `view` or `system`. */
+  /** The table type: `user`, `shared`, `stream`, `view` or `system`. */
   kind: string;
-  /** True: policies open rows to users. False: it is disabled, which closes the table. */
+  /**
+   * If true, policies grant users access to rows. If false, row-level security is disabled and users have no access.
+   */
   rowSecurity?: boolean;
-  /** Earlier versions of its rows are kept this long. */
+  /** Retention period for earlier row versions, in seconds. */
   historySeconds?: number;
   columns: TableColumn[];
 }
@@ -71,7 +73,7 @@ export async function readCatalog(): Promise<void> {
   }
 }
 
-/** What the server itself keeps there. */
+/** Returns true for system tables and for tables in the internal `dba` namespace. */
 export const isSystem = ({ kind, namespace }: Pick<Table, 'kind' | 'namespace'>) =>
   kind === 'system' || namespace === 'dba';
 
@@ -82,7 +84,9 @@ returns.subscribe(renew);
 const WATCH_MS = 5000;
 const VERSION = "SELECT metric_value FROM system.stats WHERE metric_name = 'catalog_version'";
 
-/** Reads it, and again when somebody else has changed it; only dba and system can know that. */
+/**
+ * Loads the catalog. For dba and system, which can read the catalog version, also polls for changes by other clients.
+ */
 export function useCatalog(): void {
   useEffect(() => {
     let version: unknown;
@@ -99,12 +103,12 @@ export function useCatalog(): void {
   }, []);
 }
 
-/** As SQL names it. */
+/** Returns an SQL identifier, quoted if necessary. */
 export function quoteName(name: string): string {
   return /^[a-z_][a-z0-9_]*$/.test(name) ? name : `"${name.replaceAll('"', '""')}"`;
 }
 export const quoteText = (text: string) => `'${text.replaceAll("'", "''")}'`;
-/** `chat.events`, as SQL names it. */
+/** Quotes each part of a qualified name such as `chat.events`, if necessary. */
 export const quotePath = (path: string) => path.split('.').map(quoteName).join('.');
 export const fullName = (table: Pick<Table, 'namespace' | 'name'>) =>
   `${quoteName(table.namespace)}.${quoteName(table.name)}`;

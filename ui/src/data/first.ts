@@ -1,6 +1,6 @@
-// The first statements that the console proposes on a new server.
+// The starter script that the console suggests on a server without tables.
 
-/** A table in which each user has rows of their own, and a live query. */
+/** Creates a USER table, inserts a row and subscribes to the table. */
 export const FIRST = `CREATE NAMESPACE IF NOT EXISTS chat;
 CREATE TABLE chat.messages (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),

@@ -1,4 +1,4 @@
-// A live query: its rows as they are now, and when each value was written, so that wet ink can be shown.
+// Runs a live query and tracks its current rows. It records when each cell changed, so that changes can be highlighted.
 import type { Cell, Column, KalamError, LiveEvent, LiveQuery, Row } from '@kalamdb/client';
 import { core } from '@kalamdb/client';
 import { createRows } from '@kalamdb/client/rows';
@@ -7,13 +7,13 @@ import { client } from '../app/server.js';
 export interface LiveRow {
   key: string;
   values: Row;
-  /** When a column was written last, by its name; before this page looked: not at all. */
+  /** Time of the last change, by column name. Columns that have not changed since the subscription began are absent. */
   written: Readonly<Record<string, number>>;
 }
 
 const isSame = (a: Cell, b: Cell) => a === b || (typeof a === 'object' && JSON.stringify(a) === JSON.stringify(b));
 
-/** What has been written when `values` come in the place of `old`. */
+/** Returns the change times of a row after `values` replace `old`. Columns that differ get the current time. */
 export function writtenNow(columns: readonly Column[], values: Row, old?: LiveRow): LiveRow['written'] {
   const fresh = columns.filter(({ name }) => !old || !isSame(old.values[name], values[name]));
   return { ...old?.written, ...Object.fromEntries(fresh.map(({ name }) => [name, Date.now()])) };
@@ -22,7 +22,7 @@ export function writtenNow(columns: readonly Column[], values: Row, old?: LiveRo
 export interface Followed {
   columns: readonly Column[];
   rows: readonly LiveRow[];
-  /** What has happened so far, and when the last of it did. */
+  /** Number of change events received so far; `at` is the time of the latest one. */
   changes: number;
   at: number;
   state: 'loading' | 'live' | 'away';
@@ -33,7 +33,7 @@ export interface Following {
   stop(): void;
 }
 
-/** Tells at most once a frame. `event` gets every message. */
+/** Subscribes to a live query. Calls `onUpdate` at most once per animation frame, and `event` for every message. */
 export function follow(
   query: LiveQuery, told: (now: Followed) => void, event?: (event: LiveEvent) => void,
 ): Following {
@@ -72,14 +72,14 @@ export function follow(
     if (changed) {
       now.rows = rows.list();
       now.state = 'live';
-      if (last.size > 2 * now.rows.length + 1000) { // rows that have gone
+      if (last.size > 2 * now.rows.length + 1000) { // evicts rows that have left the result
         const there = new Set(now.rows.map(({ key }) => key));
         last.forEach((_, key) => there.has(key) || last.delete(key));
       }
     }
     tell();
   });
-  subscription.ready.catch(() => undefined); // its error is an event too
+  subscription.ready.catch(() => undefined); // the error also arrives as an event
 
   return {
     stop() {

@@ -1,12 +1,12 @@
-// Types and functions that the console proposes; docs/sql.md explains them.
+// The data types and functions that the console offers for completion. The SQL reference describes them.
 
-/** Of columns, the most used first. */
+/** Column types, with the most common first. */
 export const types = [
   'TEXT', 'BIGINT', 'INT', 'SMALLINT', 'BOOLEAN', 'DOUBLE', 'FLOAT', 'DECIMAL(12, 2)', 'TIMESTAMP', 'DATETIME', 'DATE',
   'TIME', 'JSON', 'UUID', 'INET', 'FILE', 'BYTES', 'EMBEDDING(384)',
 ];
 
-/** Those of this server alone are shown with what they take. */
+/** Functions specific to KalamDB, each with the argument list that completion displays. */
 export const own: Record<string, string> = {
   HYBRID: "(text @@ 'words', embedding <=> '[…]')", HIGHLIGHT: '(text)', RANK: '()', SNOWFLAKE_ID: '()', UUID_V7: '()',
   ULID: '()', FILE: "('name')", FILE_URL: '(file)', vector_search: "('table', 'column', '[…]', 10)",

@@ -1,10 +1,10 @@
-// Figures of the last hour, as the server keeps them: a row every five seconds. What is there already is not asked for
-// again.
+// Loads the metrics of the last hour from system.stats_history, which has one row every five seconds. Each poll fetches
+// only the new rows.
 import { useRef } from 'preact/hooks';
 import { client } from '../app/server.js';
 import { useLoad, type Loaded } from './load.js';
 
-/** Figures by name, as they were at a moment; null for what nothing was observed of. */
+/** Metric values at one point in time, by name. A value is null if the metric had no observations. */
 export interface Sample {
   at: number;
   [figure: string]: number | null;
@@ -19,7 +19,7 @@ export function useHistory(figures: readonly string[]): Loaded<Sample[]> {
     const rows = await client.sql<Record<string, unknown> & { sampled_at: Date }>(
       `SELECT sampled_at, ${figures.join(', ')} FROM system.stats_history WHERE sampled_at > $1 ORDER BY sampled_at`,
       [new Date(since + 1)], { signal });
-    const number = (value: unknown) => (value === null ? null : Number(value)); // a BIGINT is text
+    const number = (value: unknown) => (value === null ? null : Number(value)); // BIGINT arrives as a string
     const fresh = rows.map(({ sampled_at: at, ...values }) => ({
       ...Object.fromEntries(Object.entries(values).map(([name, value]) => [name, number(value)])),
       at: at.getTime(),
@@ -35,11 +35,11 @@ export interface Point {
   value: number | null;
 }
 
-/** What a figure was. */
+/** Returns the values of a metric as chart points. */
 export const levels = (samples: readonly Sample[], figure: string): Point[] =>
   samples.map((sample) => ({ at: sample.at, value: sample[figure]! }));
 
-/** By how much one that only grows did so, a second. */
+/** Returns the per-second rate of a counter. A point is null if the counter decreased. */
 export function rates(samples: readonly Sample[], figure: string): Point[] {
   return samples.slice(1).map((sample, i) => {
     const before = samples[i]!;
@@ -49,9 +49,11 @@ export function rates(samples: readonly Sample[], figure: string): Point[] {
 }
 
 const MINUTE_MS = 60_000;
-/** Figures of a server that has just started take the place that they will have, not all there is. */
+/**
+ * Minimum time span of a chart, so that the first samples after a server start are not stretched over its full width.
+ */
 const LEAST_MS = 2 * MINUTE_MS;
-/** When a chart of these points begins. */
+/** Returns the start of the time axis for a chart of these points. */
 export const beginOf = (points: readonly Point[]): number =>
   Math.min(points[0]!.at, points.at(-1)!.at - LEAST_MS);
 
@@ -60,13 +62,13 @@ function lastMinute(points: readonly Point[]): number[] {
   return points.flatMap(({ at, value }) => (value !== null && at > last - MINUTE_MS ? [value] : []));
 }
 
-/** Mean of the last minute. */
+/** Returns the mean over the last minute. */
 export function recent(points: readonly Point[]): number {
   const values = lastMinute(points);
   return values.reduce((sum, value) => sum + value, 0) / (values.length || 1);
 }
 
-/** The worst of the last minute. */
+/** Returns the maximum over the last minute, or undefined if there are no values. */
 export function worst(points: readonly Point[]): number | undefined {
   const values = lastMinute(points);
   return values.length ? Math.max(...values) : undefined;

@@ -1,41 +1,38 @@
-// The one way to load data: `useLoad`, or `useSql` for the rows of a statement. What comes back goes to <States>, which
-// shows it, or why it is not there.
+// Hooks for loading data: `useSql` for the rows of a statement, and `useLoad` for anything else. Pass the result to
+// <States>, which renders the data or the loading, empty or error state.
 import { signal } from '@preact/signals';
 import type { KalamError } from '@kalamdb/client';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { client, returns } from '../app/server.js';
 
 export interface Loaded<T> {
-  /** What came last; it stays while more is loaded, and after an error. */
+  /** The last successful result. It is retained during a reload and after an error. */
   value?: T;
   error?: KalamError;
   loading: boolean;
-  /** When `value` came, in milliseconds. */
+  /** Time at which `value` was loaded, in milliseconds since the epoch. */
   at: number;
   again: () => void;
 }
 
-/** The page's live switch: what is loaded is loaded anew all the time. */
+/** State of the page's Live switch. While it is on, data loaded with the `live` option is polled. */
 export const live = signal(true);
-/** Rises when somebody wants all of the page anew. */
+/** Incremented to reload all data on the page. */
 export const reloads = signal(0);
 
 const EVERY_MS = 2000;
 const SLOW_EVERY_MS = 10_000;
-/** Who takes longer than that to answer is asked less often. */
+/** A request that takes longer than this is polled at the slower interval. */
 const SLOW_MS = 200;
 
 export interface LoadOptions {
-  /** Loads anew while the live switch is on and somebody looks. */
+  /** Polls while the Live switch is on and the browser tab is visible. */
   live?: boolean;
-  /** So often, in place of every two seconds. */
+  /** Polling interval in milliseconds; the default is two seconds. */
   everyMs?: number;
 }
 
-/**
- * Loads when `deps` change. An answer that comes too late, for what is not shown any more, is dropped, and its request
- * ended.
- */
+/** Calls `load` on mount and whenever `deps` change. An outdated request is aborted, and its response is ignored. */
 export function useLoad<T>(
   load: (signal: AbortSignal) => Promise<T>, deps: unknown[], options: LoadOptions = {},
 ): Loaded<T> {
@@ -84,7 +81,7 @@ export function useLoad<T>(
   return { ...state, again: () => setCount((n) => n + 1) };
 }
 
-/** The rows of a statement, as plain objects: a TIMESTAMP is a Date, a BIGINT text. */
+/** Loads the rows of a statement as plain objects. A TIMESTAMP becomes a Date, and a BIGINT becomes a string. */
 export function useSql<T>(sql: string, params: readonly unknown[] = [], options?: LoadOptions): Loaded<T[]> {
   return useLoad((signal) => client.sql<T>(sql, params, { signal }), [sql, JSON.stringify(params)], options);
 }

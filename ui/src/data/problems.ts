@@ -1,4 +1,4 @@
-// Problems of the server, as system.problems has them: the server judges, the console only shows.
+// Loads system.problems. The server detects the problems; the console only displays them.
 import { useSql, type Loaded } from './load.js';
 
 export interface Problem {
@@ -8,9 +8,9 @@ export interface Problem {
   message: string;
   since: Date | null;
   what_to_do: string;
-  /** A statement that shows it. */
+  /** An SQL statement that shows the details of the problem. */
   look_at: string;
-  /** `topics/chat.events/groups/search` */
+  /** Route of the related console page, such as `topics/chat.events/groups/search`. */
   page: string;
 }
 

@@ -1,4 +1,4 @@
-// Files that are made here, and saved where the browser puts its downloads.
+// Generates files in the browser and saves them as downloads.
 
 export function save(name: string, type: string, text: string): void {
   const href = URL.createObjectURL(new Blob([text], { type }));
@@ -6,21 +6,18 @@ export function save(name: string, type: string, text: string): void {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** NULL is nothing, an empty text is `""`. */
+/** Formats a CSV field. NULL becomes an empty field, and an empty string becomes `""`. */
 const cell = (text: string | null) =>
   (text !== null && /[",\r\n]|^$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text ?? '');
 
 export const toCsv = (lines: readonly (string | null)[][]) =>
   lines.map((line) => `${line.map(cell).join()}\r\n`).join('');
 
-/**
- * Spreadsheets take a text for a formula when it begins like one, whoever has written it: then an apostrophe makes it a
- * text again.
- */
+/** Prevents CSV injection. Prefixes a string with an apostrophe if a spreadsheet would interpret it as a formula. */
 export const unformula = (text: string | null) =>
   (text && /^[=+@\t\r-]/.test(text) && !/^[+-]?[\d.]+(e[+-]?\d+)?$/i.test(text) ? `'${text}` : text);
 
-/** Rows of a list, below the names of their columns. */
+/** Downloads rows as a CSV file with a header line. */
 export function saveCsv<T extends object>(name: string, rows: readonly T[]): void {
   const toText = (value: unknown) => (value instanceof Date ? value.toISOString() : (value ?? null) && String(value));
   const lines = rows.map((row) => Object.values(row).map((value) => unformula(toText(value))));

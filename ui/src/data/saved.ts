@@ -1,5 +1,5 @@
-// Saved queries. They are kept in a row of the caller's own in `dba.favorites`, so that they are there on another
-// machine too; for roles that may not make a table, in this browser.
+// Saved queries. For administrators, they are stored in the user's own row of `dba.favorites`, so that they are
+// available on any machine. For other roles, which may be unable to create that table, they are stored in the browser.
 import { signal } from '@preact/signals';
 import { client } from '../app/server.js';
 import { isAdmin } from '../app/session.js';
@@ -38,7 +38,7 @@ async function keep(next: Saved[]): Promise<void> {
   saved.value = next;
 }
 
-/** In the place of one with the same name. */
+/** Saves a query, replacing any saved query with the same name. */
 export const save = (query: Saved) =>
   keep([...saved.value.filter(({ name }) => name !== query.name), query].sort((a, b) => a.name.localeCompare(b.name)));
 export const forget = (name: string) => keep(saved.value.filter((query) => query.name !== name));

@@ -1,4 +1,4 @@
-// Slow statements, as the server's log has them, one line each:
+// Parses and aggregates slow statements. The server logs each one as a line of this form:
 //   statement took 1200 ms: user alice, rows 3, request 7c1…, ok: SELECT …
 import { openSql } from '../app/openSql.js';
 
@@ -6,19 +6,19 @@ export interface SlowLine {
   message: string;
 }
 
-/** One run. */
+/** One execution of a slow statement. */
 export interface SlowRun {
   ms: number;
   user: string;
   rows: number;
-  /** `ok`, or the code of its error. */
+  /** The outcome: `ok` or an error code. */
   end: string;
   sql: string;
 }
 
 export interface SlowStatement {
   sql: string;
-  /** Milliseconds of its slowest run. */
+  /** Duration of the slowest execution, in milliseconds. */
   most: number;
   runs: number;
 }
@@ -30,7 +30,7 @@ export function runOf({ message }: SlowLine): SlowRun | undefined {
   return sql === undefined ? undefined : { ms: Number(ms), user: user!, rows: Number(rows), end: end!, sql };
 }
 
-/** Runs of the same statement are one; the slowest first. */
+/** Groups executions by statement text, and returns the groups with the slowest first. */
 export function slowest(runs: readonly Pick<SlowRun, 'ms' | 'sql'>[]): SlowStatement[] {
   const found = new Map<string, SlowStatement>();
   for (const { ms, sql } of runs) {
@@ -43,12 +43,12 @@ export function slowest(runs: readonly Pick<SlowRun, 'ms' | 'sql'>[]): SlowState
 export const hasPlan = (sql: string) => /^\s*(select|with|values|insert|update|delete)\b/i.test(sql);
 
 /**
- * Takes it to SQL, and shows its plan if it has one. The log has ? in place of each value: there it is a parameter with
- * a field.
+ * Opens a logged statement in the SQL editor, with EXPLAIN if it has a plan. The log replaces each literal with `?`, so
+ * each `?` is converted to a parameter that the user can fill in.
  */
 export function openPlan(sql: string): void {
   let params = Math.max(0, ...[...sql.matchAll(/\$(\d+)/g)].map(([, n]) => Number(n)));
-  const text = sql.replace(/\?(?![|&]|\s*\?)/g, () => `$${++params}`); // others are operators of JSON
+  const text = sql.replace(/\?(?![|&]|\s*\?)/g, () => `$${++params}`); // skips the JSON operators ?, ?| and ?&
   const plan = hasPlan(text);
   void openSql(plan ? `EXPLAIN ${text}` : text, 'Slow', plan && params === 0 ? [] : undefined);
 }

@@ -1,8 +1,11 @@
-// Statements that ask for a job.
+// Builds the SQL statements that start background jobs.
 import { quoteText } from './catalog.js';
 import type { Job } from './work.js';
 
-/** Which table, namespace or user (`t FOR USER 'name'` for one user's rows), then a path for backups. */
+/**
+ * Returns the statement that starts a job. `target` is a table, a namespace, a user, or `t FOR USER 'name'` for one
+ * user's rows of a table. The remaining arguments apply to backups and restores.
+ */
 export function statementOf(type: string, what: string, path = '', storage = '', moment = ''): string {
   switch (type) {
     case 'flush':
@@ -17,7 +20,7 @@ export function statementOf(type: string, what: string, path = '', storage = '',
   }
 }
 
-/** The statement that does the same once more; restores and what users have asked for are not repeated. */
+/** Returns the statement that repeats a flush, compaction or backup job, or undefined for other jobs. */
 export function againOf({ job_type: type, parameters }: Job): string | undefined {
   const { table_id: table, namespace = '', path, storage } = (parameters ?? {}) as Record<string, string | undefined>;
   return (type === 'flush' || type === 'compact') && table ? statementOf(type, table)

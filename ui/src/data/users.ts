@@ -1,12 +1,12 @@
-// Translates between user ids and e-mail addresses.
-// Only dba and system can read system.users. For other roles, only their own address is translated.
+// Translates between user IDs and email addresses. Only dba and system can read system.users, so for other roles only
+// the user's own address is translated.
 import { signal } from '@preact/signals';
 import { isGenerated, nameOfAccount, type Account } from '../app/account.js';
 import { client } from '../app/server.js';
 import { isAdmin, session } from '../app/session.js';
 import { useLoad, useSql } from './load.js';
 
-/** How long an address is cached. */
+/** Cache lifetime of an email address. */
 const CACHE_MS = 60_000;
 
 function ownAccount(): Account | undefined {
@@ -18,14 +18,16 @@ const names = signal<ReadonlyMap<string, string>>(new Map());
 const requestedAt = new Map<string, number>();
 const wanted: string[] = [];
 
-/** Looks up all ids of one rendering with a single query. If it fails, the ids are shown until the next attempt. */
+/** Looks up all IDs requested during one render with a single query. On failure, the IDs are shown until a retry. */
 async function loadNames(): Promise<void> {
   const found = await client.sql<Account>('SELECT user_id, email FROM system.users WHERE user_id = ANY($1)',
     [wanted.splice(0)]).catch(() => []);
   names.value = new Map([...names.peek(), ...found.map((one) => [one.user_id, nameOfAccount(one)] as const)]);
 }
 
-/** Returns the name for a user id. A component that calls this is rendered again when the address has been loaded. */
+/**
+ * Returns the display name for a user ID. The calling component is rendered again when the email address has loaded.
+ */
 export function userName(id: string): string {
   const own = ownAccount();
   if (id === own?.user_id) {
@@ -54,7 +56,7 @@ export const useUsers = (): Account[] => useSql<Account>(isAdmin()
   ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
   : 'SELECT current_user() AS user_id').value ?? [];
 
-/** Returns the id for an id or an address. An id takes precedence, and an unknown name is returned unchanged. */
+/** Resolves a user ID or email address to an ID. An ID takes precedence, and an unknown name is returned unchanged. */
 async function findUserId(name: string, signal: AbortSignal): Promise<string> {
   const found = isAdmin()
     ? await client.sql<Account>('SELECT user_id FROM system.users WHERE user_id = $1 OR lower(email) = lower($1)',
@@ -69,7 +71,7 @@ async function findUserId(name: string, signal: AbortSignal): Promise<string> {
   return found[0]!.user_id;
 }
 
-/** Resolves a typed user id or e-mail address. `id` is empty while an address is looked up, and after an error. */
+/** Resolves a typed user ID or email address. `id` is empty during the lookup and after an error. */
 export function useUserId(typed: string): { id: string; error?: string } {
   const isAddress = typed.includes('@');
   const { value, error } = useLoad(

@@ -1,5 +1,5 @@
-// Cells as people read them. Values stay as the server sent them, from the wire to the statement that writes them back:
-// 64-bit numbers and decimals are text all the way.
+// Formats cell values for display. Values keep their wire representation until a statement writes them back, so 64-bit
+// integers and decimals remain strings and lose no precision.
 import { FileRef, type Cell, type Column } from '@kalamdb/client';
 import { localTime } from '../app/settings.js';
 
@@ -7,11 +7,11 @@ type DataType = Column['data_type'];
 
 const two = (n: number) => String(n).padStart(2, '0');
 
-/** `.123456`, or `.123` where that is all. */
+/** Formats fractional seconds as `.123456`, as `.123` for whole milliseconds, or as an empty string for zero. */
 const fraction = (micros: number | bigint) =>
   (Number(micros) > 0 ? `.${String(micros).padStart(6, '0').replace(/000$/, '')}` : '');
 
-/** `2026-01-31 10:00:00.123456`, in UTC or this machine's zone. */
+/** Formats microseconds since the epoch as `2026-01-31 10:00:00.123456`, in UTC or the browser's time zone. */
 export function timestamp(micros: number | bigint, local = localTime.value): string {
   const value = BigInt(micros);
   const rest = ((value % 1_000_000n) + 1_000_000n) % 1_000_000n;
@@ -39,7 +39,7 @@ export const hex = (bytes: readonly number[]) => `\\x${bytes.map((b) => b.toStri
 
 export const isEmbedding = (type: DataType) => typeof type === 'object' && 'Embedding' in type;
 
-/** The whole value as text, which a statement takes for the same value; null for NULL. */
+/** Returns the complete value as a string that SQL parses back to the same value. Returns null for NULL. */
 export function toText(value: Cell, type: DataType, local = false): string | null {
   if (value === null || value === undefined) {
     return null;
@@ -61,7 +61,7 @@ export function toText(value: Cell, type: DataType, local = false): string | nul
 
 const SHOWN_CHARS = 400;
 
-/** What a cell of a grid shows: one line, and not more than can be seen. */
+/** Returns the text for a grid cell: a single line, truncated to SHOWN_CHARS characters. */
 export function toCell(value: Cell, type: DataType): string {
   if (Array.isArray(value) && isEmbedding(type)) {
     const first = value.slice(0, 4).map((n) => Number(n).toFixed(3)).join(' ');
@@ -77,11 +77,11 @@ export function toCell(value: Cell, type: DataType): string {
   return /[\n\r\t]/.test(short) ? short.replace(/\r?\n/g, ' ↵ ').replace(/\t/g, ' ⇥ ') : short;
 }
 
-/** Numbers stand at the right, so that their digits are below each other. */
+/** Returns true for numeric types, whose values are right-aligned. */
 export const isNumber = (type: DataType) => typeof type === 'object' ? !isEmbedding(type)
   : /^(SmallInt|Int|BigInt|Float|Double)$/.test(type);
 
-/** `bigint`, `decimal(10, 2)`: small, beside the column's name. */
+/** Returns the lowercase type name that is shown next to a column name, such as `bigint` or `decimal(10, 2)`. */
 export function typeName(type: DataType): string {
   if (typeof type === 'string') {
     return type.toLowerCase();

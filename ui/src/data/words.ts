@@ -1,21 +1,21 @@
-// Figures in few letters, as they are said.
+// Formats numbers, durations, sizes and times for display.
 import { localTime } from '../app/settings.js';
 import { timestamp } from './values.js';
 
 export const count = (n: number) => n.toLocaleString('en');
 
-/** So many a second: `0.4`, `12`, `3,912` */
+/** Formats a per-second rate, such as `0.4`, `12` or `3,912`. */
 export const rate = (n: number) =>
   n > 0 && n < 10 ? String(Math.max(0.1, Math.round(n * 10) / 10)) : count(Math.round(n));
 
-/** Signs that turn the text behind them around are shown by their number: a statement is to be read as it runs. */
+/** Replaces bidirectional control characters with their code points, so that they cannot disguise a statement. */
 export const unturned = (text: string) =>
   text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (sign) => `‹U+${sign.charCodeAt(0).toString(16).toUpperCase()}›`);
 
-/** `1 row`, `12 rows` */
+/** Formats a count with a singular or plural noun, such as `1 row` or `12 rows`. */
 export const counted = (n: number, thing: string) => `${count(n)} ${n === 1 ? thing : `${thing}s`}`;
 
-/** `0.4 ms`, `12 s`, `3 h 20 min`, `12 days` */
+/** Formats milliseconds as a duration, such as `0.4 ms`, `12 s`, `3 h 20 min` or `12 days`. */
 export function duration(ms: number): string {
   const seconds = ms / 1000;
   const minutes = Math.floor(seconds / 60);
@@ -30,7 +30,7 @@ export function duration(ms: number): string {
     : counted(Math.floor(hours / 24), 'day');
 }
 
-/** `1.5 MB`: thousands, as disks are sold. */
+/** Formats a size in decimal units (powers of 1000), such as `1.5 MB`. */
 export function bytes(n: number): string {
   const units = ['B', 'KB', 'MB', 'GB', 'TB', 'PB'];
   const power = n < 1000 ? 0 : Math.min(Math.floor(Math.log10(n) / 3), units.length - 1);
@@ -41,7 +41,7 @@ export function bytes(n: number): string {
 const programs = { Edg: 'Edge', OPR: 'Opera', Firefox: 'Firefox', Chrome: 'Chrome', Safari: 'Safari' };
 const systems = { Android: 'Android', 'iPhone|iPad': 'iOS', Windows: 'Windows', 'Mac OS': 'macOS', Linux: 'Linux' };
 
-/** `Firefox on Linux` out of what a browser says of itself; of other programs their first word: `kalam/0.1.0`. */
+/** Summarizes a User-Agent header: `Firefox on Linux` for a browser, or else its first word, such as `kalam/0.1.0`. */
 export function programOf(agent: string): string {
   const find = (names: Record<string, string>, end: string) =>
     Object.entries(names).find(([sign]) => new RegExp(`(${sign})${end}`).test(agent))?.[1];
@@ -49,14 +49,17 @@ export function programOf(agent: string): string {
   return program ? [program, system].filter(Boolean).join(' on ') : agent.split(' ')[0]!;
 }
 
-/** `Today`, `Yesterday`, `2026-01-31` */
+/** Formats a date as `Today`, `Yesterday` or `2026-01-31`. */
 export function day(date: Date): string {
   const dayOf = (at: Date) => moment(at).text.slice(0, 10);
   const [text, now] = [dayOf(date), Date.now()];
   return text === dayOf(new Date(now)) ? 'Today' : text === dayOf(new Date(now - 86_400_000)) ? 'Yesterday' : text;
 }
 
-/** `2026-01-31 10:00:00`, in the zone that was chosen; the other one, with its name, is for the tooltip. */
+/**
+ * Formats a time as `2026-01-31 10:00:00`. `text` is in the selected time zone. `other`, which is meant for a tooltip,
+ * is in the other zone (UTC or local) and includes the zone's name.
+ */
 export function moment(date: Date): { text: string; other: string } {
   const micros = Math.floor(date.getTime() / 1000) * 1_000_000;
   const local = localTime.value;

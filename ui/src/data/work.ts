@@ -1,4 +1,4 @@
-// Background jobs and statements that run, as system.jobs and system.queries tell of them.
+// Types and helpers for background jobs (system.jobs) and running statements (system.queries).
 import { userName } from './users.js';
 import { bytes, count } from './words.js';
 
@@ -11,9 +11,9 @@ export interface Job {
   exception_trace: string | null;
   retry_count: number;
   max_retries: number;
-  /** In percent, while it runs. */
+  /** Progress in percent while the job is running. */
   progress: number | null;
-  /** When one that failed is tried again. */
+  /** Time of the next attempt of a job that is being retried. */
   next_try_at: Date | null;
   created_at: Date;
   updated_at: Date;
@@ -26,7 +26,7 @@ const titles: Record<string, string> = {
   user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Remove old backups of',
 };
 
-/** `Flush chat.messages` */
+/** Returns the title of a job, such as `Flush chat.messages`. */
 export function titleOf({ job_type: type, parameters }: Job): string {
   const { table_id: table, user_id: user, namespace, id, schedule } = parameters ?? {};
   const what = table ?? (user ? userName(String(user)) : namespace) ??
@@ -36,7 +36,7 @@ export function titleOf({ job_type: type, parameters }: Job): string {
 
 export const isActive = ({ status }: Pick<Job, 'status'>) => /^(queued|running|retrying)$/.test(status);
 
-/** What it does, or did, in fewer words than the server's: `10,500 rows, 5 files`. */
+/** Shortens the job's status message to a summary such as `10,500 rows, 5 files`. */
 export const doingOf = ({ message }: Pick<Job, 'message'>): string => (message ?? '')
   .replace(/ \(\d+ %\)$/, '')
   .replace(/^Backed up (.*) in \S.*$/, '$1')
@@ -52,12 +52,12 @@ export interface Running {
   sql: string;
   started_at: Date;
   state: string;
-  /** Of a COPY, in percent, as far as anybody knows. */
+  /** Progress of a COPY in percent, if it is known. */
   progress: number | null;
 }
 
 const RUNNING = 'SELECT query_id, user_id, sql, started_at, state, progress FROM system.queries WHERE';
-/** Statements that take longer than a moment. */
+/** Selects statements that have been running for more than 500 ms. */
 export const slowRunning = `${RUNNING} age_ms > 500 ORDER BY started_at LIMIT 5`;
-/** Imports and exports: work as jobs do, though nobody finds them there. */
+/** Selects running COPY statements. They are background work like jobs, but do not appear in system.jobs. */
 export const copiesRunning = `${RUNNING} sql ILIKE 'COPY %' ORDER BY started_at LIMIT 20`;

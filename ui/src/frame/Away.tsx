@@ -1,4 +1,4 @@
-// One line above the page while the server does not answer. Pages keep what they have.
+// A banner that is shown above the page while the server is unreachable. Pages keep the data that they have loaded.
 import { away } from '../app/server.js';
 import { useNow } from '../parts/Time.js';
 

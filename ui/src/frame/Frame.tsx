@@ -1,4 +1,4 @@
-// The bar on the left and the page beside it.
+// The application layout: the sidebar and the current page.
 import type { ComponentType } from 'preact';
 import { useEffect, useErrorBoundary, useState } from 'preact/hooks';
 import { useCommands } from '../app/commands.js';
@@ -24,7 +24,7 @@ import { openPalette, Palette } from './Palette.js';
 
 const visible = () => pages.filter((page) => !page.admin || isAdmin());
 
-/** How many there are now, by the path of their page. */
+/** Loads the sidebar's badge counts (running jobs and active subscriptions), keyed by page path. */
 function useCounts(): Partial<Record<string, number>> {
   const { value = [] } = useLoad(async (signal) => (isAdmin() ? client.sql<{ name: string; n: string }>(COUNTED, [],
     { signal }) : []), [], { live: true });
@@ -82,18 +82,20 @@ function Who() {
   );
 }
 
-/** Forms that can be asked for from other pages; their own list them themselves. */
+/** Palette commands that open a creation form on another page. The current page registers its own command. */
 const fresh = [
   { title: 'New table', at: 'data' }, { title: 'New user', at: 'users' }, { title: 'New topic', at: 'topics' },
 ];
 
 const loaded = new Map<PageInfo, ComponentType>();
 
-/** A page is loaded once. When the server is gone at that moment, it can be tried again. */
+/** Loads a page's code on first use and renders the page. A failed load can be retried. */
 function Loader({ page }: { page: PageInfo }) {
   const [, shown] = useState(0);
   const [error, setError] = useState<Error>();
-  /** An answer that no page expects, of another version or a proxy, takes down no more than that page. */
+  /**
+   * Confines a rendering error to this page, such as one caused by a response from a proxy or another server version.
+   */
   const [broken, mend] = useErrorBoundary();
   const Page = loaded.get(page);
   const load = () => {

@@ -1,4 +1,4 @@
-// `?`: the keys that work now.
+// The help dialog, opened with `?`, which lists the active keyboard shortcuts.
 import { signal } from '@preact/signals';
 import { keyGroups } from '../app/keys.js';
 import { Keys } from '../parts/controls.js';

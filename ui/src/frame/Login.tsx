@@ -1,4 +1,4 @@
-// Who are you? On a new server: the first administrator, and root's password, on one page.
+// The login form, and the setup form that creates the first administrator and sets root's password on a new server.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { newPassword } from '../app/password.js';
@@ -89,10 +89,10 @@ function SetupForm() {
   );
 }
 
-/** `ended`: over the page, which waits. */
+/** Renders the login page. If `ended` is set, renders a dialog over the current page, which keeps its state. */
 export function Login({ ended }: { ended?: boolean }) {
   const { value } = session;
-  const [hasAccount, setHasAccount] = useState(false); // made by `kalam`: others than the first administrator
+  const [hasAccount, setHasAccount] = useState(false); // an account may have been created with `kalam`
   if (ended) {
     return (
       <Dialog title="Your session has ended" close={() => void logOut()}>

@@ -1,4 +1,4 @@
-// What every page begins with: its title, its actions, the live switch.
+// The layout that every page uses: a header with the title, actions and Live switch, followed by the content.
 import { signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { useMemo } from 'preact/hooks';
@@ -10,10 +10,10 @@ import { Icon } from '../parts/Icon.js';
 import { Ago } from '../parts/Time.js';
 import { openPalette } from './Palette.js';
 
-/** Below 700 px the bar on the left is a drawer. */
+/** Whether the sidebar is open. Below a width of 700 px, the sidebar is a drawer. */
 export const drawer = signal(false);
 
-/** While nothing follows: how old it is what one sees. */
+/** Shows how long ago the data was loaded, while the Live switch is off. */
 function Age() {
   const at = useMemo(() => new Date(), [reloads.value, returns.value]);
   return <span class="age quiet num">as it was <Ago at={at} /></span>;
@@ -21,13 +21,13 @@ function Age() {
 
 export function Page({ title, actions, tools, follows, fill, children }: {
   title: ComponentChildren;
-  /** Buttons; the main one last. */
+  /** Buttons in the header, with the primary one last. */
   actions?: ComponentChildren;
-  /** A line above the list: its filter, what it is grouped by. */
+  /** Contents of the toolbar above the list, such as filters and grouping controls. */
   tools?: ComponentChildren;
-  /** It has the live switch: what it loads with `live` follows. */
+  /** Shows the Live switch, which controls polling of the data that is loaded with the `live` option. */
   follows?: boolean;
-  /** It takes all the room and scrolls by itself. */
+  /** If true, the content fills the page and handles its own scrolling. */
   fill?: boolean;
   children: ComponentChildren;
 }) {

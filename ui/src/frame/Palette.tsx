@@ -1,4 +1,4 @@
-// Ctrl+K: one line to type into, and what it finds.
+// The command palette (Ctrl+K): a search field and the commands that match it.
 import { signal } from '@preact/signals';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { nameOfAccount } from '../app/account.js';
@@ -20,7 +20,7 @@ import { Icon } from '../parts/Icon.js';
 const open = signal(false);
 export const openPalette = () => void (open.value = true);
 
-/** Tables, users and saved queries, and statements to be looked at before they run. */
+/** Returns commands that open tables, saved queries, users and jobs, or open a flush statement without running it. */
 function useThings(): Command[] {
   const users = useUsers();
   useLoad(async () => {
@@ -50,10 +50,10 @@ const JOBS = 'SELECT job_id, job_type, parameters, status FROM system.jobs ORDER
 
 const SHOWN = 16;
 
-/** What was chosen last stands first as long as nothing is typed; then pages. */
+/** Recently used commands. While the search field is empty, they are listed first, followed by the pages. */
 const recent = stored<string[]>('recent', []);
 const RECENT_MAX = 5;
-/** Without what changes: how a job stands. */
+/** Returns a stable identifier for a command, which omits the job status because that changes. */
 const nameOf = ({ title, note = '' }: Command) => `${title} ${note.replace(/,.*/, '')}`;
 function begin(commands: Command[]): Command[] {
   const last = recent.value.flatMap((name) => commands.find((one) => nameOf(one) === name) ?? []);
@@ -61,7 +61,7 @@ function begin(commands: Command[]): Command[] {
   return [...last, ...others.filter(({ keys }) => keys), ...others.filter(({ keys }) => !keys)].slice(0, SHOWN);
 }
 
-/** How well a text fits, 0: not at all. Every word has to be in it; beginnings of words count more. */
+/** Scores how well `text` matches the search words. Returns 0 if a word is missing; word prefixes score higher. */
 function fit(text: string, words: string[]): number {
   let sum = 1;
   for (const word of words) {

@@ -1,4 +1,4 @@
-// Changing one's own password. It ends every other session of the account.
+// The dialog for changing the user's own password. The change ends all other sessions of the account.
 import { signal } from '@preact/signals';
 import { useState } from 'preact/hooks';
 import { changePassword } from '../app/session.js';

@@ -1,4 +1,4 @@
-// Who changed what, who came, and who acted as somebody else.
+// The audit log page, which lists changes, logins and impersonation.
 import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
@@ -29,13 +29,13 @@ const where: Record<keyof typeof kinds, string> = {
   others: "action LIKE 'EXECUTE_AS%'",
 };
 
-/** `CREATE_TABLE` → `create table` */
+/** Converts an action such as `CREATE_TABLE` to `create table`. */
 const words = (action: string) => action.toLowerCase().replaceAll('_', ' ');
 const whatOf = (target: string) => target.replace(/^\w+:/, '');
 
 const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
-/** The page of what was acted on. */
+/** Returns the link to the page for the entry's target, if there is one. */
 function placeOf({ action, target }: Entry): string | undefined {
   const name = whatOf(target);
   return target.startsWith('user:') ? href('users', name)
@@ -69,7 +69,7 @@ export default function Audit() {
   const [kind, setKind] = useState<keyof typeof kinds>('all');
   const { from, to } = chosenSpan();
   const { id: userId } = useUserId(typed.trim());
-  const text = typed.trim().replace(/\s+/g, '_'); // as acts are written; in LIKE, _ is any letter
+  const text = typed.trim().replace(/\s+/g, '_'); // actions contain _, which LIKE treats as a wildcard
   const entries = useSql<Entry>(
     `SELECT * FROM system.audit_log
      WHERE (actor_user_id = $4 OR subject_user_id = $4 OR

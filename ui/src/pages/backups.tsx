@@ -1,4 +1,4 @@
-// What was backed up, when, and what makes backups by itself.
+// The backups page, which lists backup schedules, backups and restores.
 import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { quoteName, quoteText, tables, useCatalog } from '../data/catalog.js';
@@ -22,14 +22,14 @@ interface Schedule {
   every: string;
   at: string | null;
   keep: number | null;
-  /** `active`, `running` or `paused`. */
+  /** The schedule's state: `active`, `running` or `paused`. */
   status: string;
   next_run_at: Date | null;
   last_success_at: Date | null;
   last_backup: string | null;
   last_error: string | null;
   failures: number;
-  /** Any moment between them can be brought back; null: only those of the backups. */
+  /** The range for point-in-time recovery. Both ends are null if only the backups themselves can be restored. */
   restorable_from: Date | null;
   restorable_until: Date | null;
 }
@@ -40,15 +40,15 @@ const RESTORES = "SELECT * FROM system.jobs WHERE job_type IN ('restore', 'resto
   'ORDER BY created_at DESC LIMIT 5';
 const whatOf = (namespace: string | null | undefined) => namespace ?? 'everything';
 const placeOf = ({ parameters }: Job) => (parameters ?? {}) as { path: string; namespace: string | null };
-/** The folder of this machine where the newest one was made: not every folder may be written to. */
+/** Returns the parent directory of the latest local backup. It is a good default because it is known to be writable. */
 function folderOf(jobs: readonly Job[] | undefined): string | undefined {
   const last = jobs?.find((job) => job.status === 'completed' && placeOf(job).path.startsWith('/'));
   return last && placeOf(last).path.replace(/\/[^/]*$/, '');
 }
-/** Its last two folders. */
+/** Returns the last two segments of a path. */
 const endOf = (path: string) => path.split('/').slice(-2).join('/');
 
-/** `7 days 12:30:00` is how the server writes an interval. */
+/** Formats the frequency of a schedule. The server sends the interval in the form `7 days 12:30:00`. */
 function oftenOf({ every, at }: Schedule): string {
   const [, days = 0, hours = 0, minutes = 0, seconds = 0] =
     (/^(?:(\d+) days?)? ?(?:(\d+):(\d+):(\d+))?/.exec(every) ?? []).map((n) => Number(n) || 0);

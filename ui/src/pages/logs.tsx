@@ -1,4 +1,4 @@
-// The newest lines of the server's log.
+// The server log page, which shows the latest log entries.
 import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
@@ -28,7 +28,7 @@ const where: Record<keyof typeof levels, string> = {
 };
 const colours: Record<string, string> = { ERROR: 'bad', WARN: 'now' };
 
-/** A line in full; a slow statement can be taken to its plan. */
+/** Shows a complete log entry. For a slow statement, also offers to open its plan. */
 function Detail({ line }: { line: Line }) {
   const { timestamp, level, target, message } = line;
   const slow = runOf(line);
@@ -63,7 +63,7 @@ function Message({ line }: { line: Line }) {
     : <code title={line.message}>{line.message}</code>;
 }
 
-/** `10:42:05`, with its day when that is not today. */
+/** Shows a time such as `10:42:05`, preceded by the date unless it is today. */
 function Time({ timestamp }: { timestamp: string }) {
   const { text, other } = moment(new Date(timestamp));
   const today = moment(new Date()).text.slice(0, 10);

@@ -1,4 +1,5 @@
-// Requests that were answered: what failed and why, what was slow. The server keeps no values of them.
+// The requests page, which lists completed requests with their errors and durations. The server does not record the
+// values in their statements.
 import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { isAdmin } from '../app/session.js';
@@ -30,7 +31,7 @@ interface Request {
 
 const MOST = 500;
 const kinds = { all: 'All', failed: 'Failed', slow: 'Slow' };
-/** This console asks for system relations all the time: those that succeed are left out. */
+/** Filter conditions. Successful queries on system tables are hidden, because the console polls those constantly. */
 const where: Record<keyof typeof kinds, string> = {
   all: "(status >= 400 OR sql NOT ILIKE '%FROM system.%')", failed: 'status >= 400',
   slow: "duration_ms >= 1000 AND sql NOT ILIKE '%FROM system.%'",

@@ -1,5 +1,5 @@
-// What the server runs with, what differs from the default first. It reads its configuration from a file: nothing can
-// be changed here but what this browser shows, and one's own password.
+// The settings page. It lists the server's configuration, with changed settings first. The configuration is read-only
+// because it comes from a file; only the browser's preferences and the user's password can be changed here.
 import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { localTime, theme, type Theme } from '../app/settings.js';
@@ -16,7 +16,7 @@ interface Setting {
   name: string;
   value: string;
   default_value: string;
-  /** Of the environment. */
+  /** Name of the environment variable for this setting. */
   variable: string | null;
   description: string;
   category: string;
@@ -27,7 +27,7 @@ const zones = { utc: 'UTC', here: 'This machine’s' };
 
 const isChanged = ({ value, default_value: usual }: Setting) => value !== usual;
 
-/** As it stands in the file. */
+/** Formats a setting as it is written in the TOML configuration file. */
 function toToml({ name, value }: Setting): string {
   const [section, key] = name.split('.');
   const plain = /^(true|false|-?\d+(\.\d+)?|\[.*\])$/.test(value);

@@ -1,5 +1,5 @@
-// Everything that changes something says what it will do, shows its SQL, and runs that. What cannot be undone asks for
-// the name of what goes.
+// The confirmation dialog for actions that change something. It describes the action, shows its SQL and runs it. An
+// irreversible action requires the user to type the name of the object.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { client, returns } from '../app/server.js';
@@ -9,7 +9,7 @@ import { Form } from './Form.js';
 
 const SHOWN_CHARS = 20_000;
 
-/** Text to be taken along. */
+/** Shows a block of text with a copy button. */
 export function Copied({ text, label = 'SQL' }: { text: string; label?: string }) {
   const rest = text.length - SHOWN_CHARS;
   return (
@@ -23,21 +23,21 @@ export function Copied({ text, label = 'SQL' }: { text: string; label?: string }
 }
 
 interface ActProps {
-  /** What it does, which is also on its button: "Drop table". */
+  /** The dialog's title, which is also the label of its button, such as "Drop table". */
   title: string;
-  /** What is run, and shown. Without it there is nothing to run yet. */
+  /** The SQL that is shown and run. The button is disabled while it is missing. */
   sql?: string;
   params?: readonly unknown[];
-  /** Runs it, when there is more to do than that. */
+  /** Runs the action, if that takes more than sending `sql`. */
   run?: () => Promise<void>;
   danger?: boolean;
   wide?: boolean;
-  /** Has to be typed first. */
+  /** A name that the user must type to confirm the action. */
   name?: string;
-  /** When it has worked. */
+  /** Called after the action succeeds. */
   done?: () => void;
   close: () => void;
-  /** What goes with it, or fields that make up the SQL. */
+  /** A description of the consequences, or the form fields from which the SQL is built. */
   children?: ComponentChildren;
 }
 

@@ -1,4 +1,4 @@
-// The archived rows of one table: its files, what is in each, and what moves rows there.
+// Lists the archive files of a table with their column statistics, and offers to flush or compact the table.
 import type { Cell, DataType } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { quotePath } from '../data/catalog.js';
@@ -21,7 +21,7 @@ interface File {
   created: string;
   first: string;
   last: string;
-  /** Least and greatest values, by the columns' ids. */
+  /** Minimum, maximum and NULL count of each column, keyed by column ID. */
   columns: unknown;
 }
 
@@ -58,7 +58,7 @@ function Shown({ value, type }: { value: unknown; type: string }) {
   return <code title={text}>{text}</code>;
 }
 
-/** The least and greatest value of each column, by which files are passed over. */
+/** Shows the minimum and maximum of each column in a file, which queries use to skip the file. */
 function FileValues({ table, file, close }: { table: string; file: File; close: () => void }) {
   const columns = useSql<Column>(`SELECT DISTINCT column_id, column_name, data_type FROM system.columns
     WHERE namespace_id || '.' || table_name = $1 ORDER BY column_id`, [table]);

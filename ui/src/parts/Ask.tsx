@@ -1,5 +1,5 @@
-// Things that can be done by a statement: some ask a few questions first, and show it as it grows; others say what
-// goes with it.
+// Declarative dialogs for actions that run one statement. A Step lists optional form fields, an optional description,
+// and a function that builds the SQL, which is previewed as the user types.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { Act } from './Act.js';
@@ -8,16 +8,16 @@ import { Field, Select } from './controls.js';
 export interface Question {
   name: string;
   label: string;
-  /** To choose from. */
+  /** The choices of a dropdown, as labels keyed by value. */
   options?: Readonly<Record<string, string>>;
-  /** Proposed, but anything else may be typed. */
+  /** Suggested values. The user can also type any other value. */
   proposals?: readonly string[];
-  /** Proposed to be taken along. */
+  /** If true, the field has a copy button. */
   copies?: boolean;
   type?: 'password' | 'number';
   value?: string;
   hint?: string | ((answers: Answers) => string);
-  /** May stay empty. */
+  /** If true, the field can be left empty. */
   optional?: boolean;
 }
 export type Answers = Record<string, string>;
@@ -26,10 +26,10 @@ export interface Step {
   title: string;
   questions?: readonly Question[];
   sql: (answers: Answers) => string;
-  /** What it means. */
+  /** A description of the action's consequences. */
   about?: ComponentChildren;
   danger?: boolean;
-  /** Has to be typed first. */
+  /** A name that the user must type to confirm the action. */
   name?: string;
   then?: (answers: Answers) => void;
 }

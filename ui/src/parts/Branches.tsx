@@ -1,4 +1,4 @@
-// What the lists of tables at the side of SQL and Data share: namespaces that open, ours before those of the server.
+// The namespace tree that the SQL and Data sidebars share. User namespaces are listed before system namespaces.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { isSystem, type Table } from '../data/catalog.js';
@@ -24,7 +24,7 @@ function Namespace({ name, inside, open: opened, children }: {
 
 export function Branches({ tables, isOpen = () => false, children }: {
   tables: readonly Table[];
-  /** Besides namespaces that are ours. */
+  /** Returns true if a system namespace should start expanded. User namespaces always do. */
   isOpen?: (inside: Table[]) => boolean;
   children: (table: Table) => ComponentChildren;
 }) {
@@ -42,7 +42,7 @@ export function Branches({ tables, isOpen = () => false, children }: {
   );
 }
 
-/** What a table is, and of which kind. */
+/** Shows a table's icon, name and type. */
 export function TableName({ table: { name, kind } }: { table: Table }) {
   return (
     <>

@@ -1,4 +1,4 @@
-// One figure over time, as a line on the page. Under the pointer it says what was when.
+// A small line chart of one metric. Hovering shows the value and time under the pointer.
 import { useState } from 'preact/hooks';
 import { beginOf, type Point } from '../data/history.js';
 import { duration, moment } from '../data/words.js';

@@ -1,4 +1,4 @@
-// What floats over the page: a dialog in the middle, and a menu below its button.
+// Overlays: a modal dialog and a dropdown menu.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Button } from './controls.js';
@@ -7,16 +7,19 @@ import type { IconName } from './Icon.js';
 interface DialogProps {
   title: string;
   close: () => void;
-  /** Without a heading of its own. */
+  /** If true, the dialog has no header. */
   plain?: boolean;
   wide?: boolean;
   children: ComponentChildren;
 }
 
-/** The browser keeps the focus inside, and gives it back. It is where one types, and never on "Close". */
+/**
+ * A modal dialog. The browser traps the focus and restores it on close. The initial focus goes to the first input
+ * field, or else to the dialog itself, but never to the Close button.
+ */
 export function Dialog({ title, close, plain, wide, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => { // before the next key is pressed
+  useLayoutEffect(() => { // a layout effect runs before the next key press
     const element = dialog.current!;
     element.showModal();
     if (element.querySelector('header')?.contains(document.activeElement)) {
@@ -47,7 +50,7 @@ export interface MenuItem {
   run: () => void;
 }
 
-/** A button that opens a list of things to do. */
+/** A button that opens a menu of actions. */
 export function Menu({ title, icon, bare, items }: {
   title: string;
   icon?: IconName;

@@ -1,11 +1,11 @@
-// A dialog to be filled in.
+// A dialog that contains a form.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
 import { Trouble } from './States.js';
 
-/** For a form: it is sent once at a time, and has the error of the last time. */
+/** Returns a submit handler for a form, whether a submission is in progress, and the error of the last submission. */
 export function useSubmit(send: () => unknown) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<Error>();
@@ -25,17 +25,17 @@ export function useSubmit(send: () => unknown) {
 
 export interface FormProps {
   title: string;
-  /** What its button says, where that is not the title. */
+  /** Label of the submit button. It defaults to the title. */
   action?: string;
   send: () => unknown;
   close: () => void;
-  /** When it has worked, and the dialog closes. */
+  /** Called after a successful submission has closed the dialog. */
   done?: () => void;
-  /** It can be sent. */
+  /** If false, the submit button is disabled. */
   ready?: boolean;
   danger?: boolean;
   wide?: boolean;
-  /** Enter sends it at once, unless a field has the focus. */
+  /** Focuses the submit button so that Enter submits immediately, unless a field takes the focus. */
   quick?: boolean;
   children?: ComponentChildren;
 }

@@ -1,4 +1,4 @@
-// Icons: one stroke of 1.4 px on 16 px, drawn for this console.
+// The console's own icons. Each is a single path with a 1.4 px stroke on a 16 px grid.
 const paths = {
   overview: 'M2 9h3l2-5 2.5 8L11.5 7.5 14 9',
   sql: 'M3 4l3.5 4L3 12M8.5 12H13',
@@ -57,7 +57,7 @@ const paths = {
 
 export type IconName = keyof typeof paths;
 
-/** A picture beside words; it says nothing by itself. */
+/** A decorative icon, which is hidden from screen readers. */
 export function Icon({ name }: { name: IconName }) {
   return <svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d={paths[name]} /></svg>;
 }

@@ -1,4 +1,4 @@
-// Asks for what a new job needs, and shows the statement that starts it.
+// The form that starts a flush, compaction, backup or restore job, with a preview of its statement.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { fullName, isSystem, quoteName, quoteText, tables, useCatalog } from '../data/catalog.js';
@@ -29,10 +29,13 @@ export const tasks: Record<Task, { title: string; about: ComponentChildren }> = 
   },
 };
 
-/** In place of a table: all of them, for one user. No name can be that. */
+/** The scope value that selects all tables of one user. It cannot collide with a table name. */
 const ALL_OF_USER = '*';
 
-/** `from`: the backup that is restored, which may be of one namespace. `folder`: where a new one is proposed. */
+/**
+ * Renders the form. `from` is the backup to restore, which may cover a single namespace. `folder` is the default parent
+ * directory for a new backup.
+ */
 export function NewJob({ task, from, folder = 'backups', done, close }: {
   task: Task;
   folder?: string;

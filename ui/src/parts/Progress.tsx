@@ -1,4 +1,4 @@
-/** How far something is, as a bar and in words. */
+/** Shows progress as a bar and a percentage. */
 export function Progress({ percent }: { percent: number }) {
   return (
     <span class="progress num">

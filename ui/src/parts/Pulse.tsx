@@ -1,9 +1,9 @@
-// What moved in the last minute, as a line.
+// A sparkline of the activity in the last minute.
 import { useEffect, useRef, useState } from 'preact/hooks';
 
 const SECONDS = 60;
 
-/** `count` rises; the line shows by how much each second. */
+/** Plots how much the counter `count` increases each second. */
 export function Pulse({ count }: { count: number }) {
   const latest = useRef(count);
   latest.current = count;

@@ -1,4 +1,4 @@
-// Statements that are under way: since when, how far, and an end to them.
+// Lists running statements with their start time and progress, and lets the user kill them.
 import { useState } from 'preact/hooks';
 import type { Loaded } from '../data/load.js';
 import { userName } from '../data/users.js';

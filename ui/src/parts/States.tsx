@@ -1,16 +1,17 @@
-// Every list and chart has the same states: loading, empty, an error, no right. What was loaded before stays.
+// The states that all lists and charts share: loading, empty, error and access denied. Data that was loaded before an
+// error stays visible.
 import { KalamError } from '@kalamdb/client';
 import type { ComponentChildren } from 'preact';
 import { isAdmin } from '../app/session.js';
 import type { Loaded } from '../data/load.js';
 import { Button } from './controls.js';
 
-/** What would be here, and how to make the first one. */
+/** An empty state, which explains what would appear here and how to create it. */
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
   return <div class="empty"><h2>{title}</h2>{children}</div>;
 }
 
-/** The server's sentence, its code, and the request's id. */
+/** Shows an error's message and hint, with its code and request ID. */
 export function Trouble({ error, again }: { error: Error; again?: () => void }) {
   const { code, sqlstate, requestId, hint } = error as Partial<KalamError>;
   if (code === 'PERMISSION_DENIED' || sqlstate === '42501') {
@@ -32,7 +33,7 @@ export function Trouble({ error, again }: { error: Error; again?: () => void }) 
   );
 }
 
-/** Grey bars, after a moment: what comes at once does not flicker. */
+/** A loading placeholder. It appears after a short delay, so that fast responses cause no flicker. */
 export function Bars({ rows = 6 }: { rows?: number }) {
   return (
     <div class="bars" role="status">
@@ -44,7 +45,7 @@ export function Bars({ rows = 6 }: { rows?: number }) {
 
 export function States<T>({ of: loaded, empty, children }: {
   of: Loaded<T>;
-  /** Shown for what has nothing in it. */
+  /** Rendered if the loaded value is an empty array. */
   empty?: ComponentChildren;
   children: (value: T) => ComponentChildren;
 }) {
@@ -52,7 +53,7 @@ export function States<T>({ of: loaded, empty, children }: {
   if (value === undefined) {
     return error && !loading ? <Trouble error={error} again={again} /> : <Bars />;
   }
-  const isAway = error?.code === 'NETWORK'; // which the line above the page says
+  const isAway = error?.code === 'NETWORK'; // the outage banner already reports this
   const isEmpty = Array.isArray(value) && value.length === 0 && empty !== undefined;
   return (
     <>

@@ -1,4 +1,4 @@
-// A list of things. Each has an address, where its detail opens in a panel beside the list.
+// A sortable list table. Each row can link to a URL that opens its details in a side panel.
 import { Fragment, type ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { useKeys } from '../app/keys.js';
@@ -9,29 +9,29 @@ import { Icon } from './Icon.js';
 export interface TableColumn<T> {
   title: string;
   show: (row: T) => ComponentChildren;
-  /** Stands at the right, its digits below each other. */
+  /** If true, the column is numeric and right-aligned. */
   number?: boolean;
-  /** Takes the room that is left, and is cut where it does not fit. */
+  /** If true, the column takes the remaining width, and text that does not fit is truncated. */
   wide?: boolean;
-  /** Left out on a narrow screen. */
+  /** If true, the column is hidden on narrow screens. */
   spare?: boolean;
-  /** What a click on the title sorts by. */
+  /** Returns the sort key of a row. If it is set, clicking the column header sorts the table. */
   sort?: (row: T) => string | number;
 }
 
 interface TableProps<T> {
-  /** What the rows are. */
+  /** Accessible name of the table. */
   label: string;
   columns: TableColumn<T>[];
   rows: readonly T[];
   keyOf: (row: T) => string;
-  /** Address of a row's detail. */
+  /** Returns the URL of a row's detail panel. */
   hrefOf?: (row: T) => string;
-  /** The key of the one whose detail is open. */
+  /** Key of the row whose detail panel is open. */
   open?: string;
-  /** A line above the first row of each group says this, as long as nobody sorts. */
+  /** Returns the heading of a row's group. Group headings are hidden while the user sorts by a column. */
   group?: (row: T) => string;
-  /** When a row was written, in milliseconds, if that is to be seen. */
+  /** Returns the time in milliseconds at which a row arrived, if the row should be highlighted. */
   wetSince?: (row: T) => number | undefined;
 }
 
@@ -90,7 +90,7 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wet
   );
 }
 
-/** The detail of a row, at the right. It has the list's address when it is closed. */
+/** The detail panel on the right of a list. Closing it navigates to the URL `back`. */
 export function Panel({ title, back, children }: { title: string; back: string; children: ComponentChildren }) {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => heading.current!.focus(), [title]);
@@ -106,7 +106,7 @@ export function Panel({ title, back, children }: { title: string; back: string; 
   );
 }
 
-/** One line that narrows a list; `/` leads there. */
+/** A search field that filters a list. The `/` key focuses it. */
 export function Filter({ label, value, set }: { label: string; value: string; set: (value: string) => void }) {
   const input = useRef<HTMLInputElement>(null);
   useKeys('List', [{ keys: '/', does: 'Filter', run: () => input.current!.focus() }]);
@@ -128,7 +128,7 @@ export function Filter({ label, value, set }: { label: string; value: string; se
   );
 }
 
-/** Names and values, one below the other. */
+/** A list of labels and values. Entries whose value is null or undefined are omitted. */
 export function Facts({ of: facts }: { of: Record<string, ComponentChildren> }) {
   return (
     <dl class="facts">

@@ -1,14 +1,14 @@
-// Moments, as long ago as they are; the full time is in the tooltip.
+// Components that show relative and absolute times. Relative times have the full timestamp in a tooltip.
 import { signal } from '@preact/signals';
 import { duration, moment } from '../data/words.js';
 
 const SECOND_MS = 1000;
 
-/** One clock for the whole page: whatever shows how long ago something was, moves on together. */
+/** One clock for the whole page, so that all relative times update together. */
 const clock = signal(Date.now());
 setInterval(() => (clock.value = Date.now()), SECOND_MS);
 
-/** The time now, a second apart. */
+/** Returns the current time, and renders the calling component again every second. */
 export const useNow = (): number => clock.value;
 
 export function Ago({ at }: { at: Date | null }) {
@@ -25,7 +25,7 @@ export function Ago({ at }: { at: Date | null }) {
   );
 }
 
-/** For how long something has been so: `3 min`. */
+/** Shows the time that has elapsed since `at`, such as `3 min`. */
 export function Since({ at }: { at: Date }) {
   const { text, other } = moment(at);
   const passed = Math.max(0, useNow() - at.getTime());
@@ -36,7 +36,7 @@ export function Since({ at }: { at: Date }) {
   );
 }
 
-/** How long it takes yet: `12 s`. */
+/** Shows the time that remains until `at`, such as `12 s`. */
 export function Until({ at }: { at: Date }) {
   const seconds = Math.max(0, Math.ceil((at.getTime() - useNow()) / SECOND_MS));
   return <time class="num" dateTime={at.toISOString()}>{seconds ? duration(seconds * SECOND_MS) : 'a moment'}</time>;

@@ -1,11 +1,11 @@
-// One value in full.
+// A dialog that shows the full value of a cell.
 import { FileRef, type Column } from '@kalamdb/client';
 import { copyText } from '../app/copy.js';
 import { typeName } from '../data/values.js';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
 
-/** JSON with a line for each part; digits and order stay as they are written. */
+/** Pretty-prints JSON without changing its numbers or key order. Returns invalid JSON unchanged. */
 export function layOut(text: string): string {
   try {
     JSON.parse(text);
@@ -37,9 +37,9 @@ export function layOut(text: string): string {
 export interface ValueProps {
   column: Column;
   text: string | null;
-  /** Why it is shown. */
+  /** An explanation that is shown above the value. */
   note?: string;
-  /** Of the file that it refers to. */
+  /** Download URL of the file that the value refers to. */
   href?: string;
   close: () => void;
 }

@@ -1,5 +1,4 @@
-// Which time a log is shown of: any, or between two moments. The page's address has it, so that a chart, a job or a
-// colleague can lead there.
+// The time range filter for logs. The range is stored in the URL, so that charts, jobs and users can link to it.
 import { useState } from 'preact/hooks';
 import { go, route } from '../app/route.js';
 import { moment } from '../data/words.js';
@@ -22,19 +21,19 @@ const read = (name: 'from' | 'to') => {
 };
 export const chosenSpan = (): Span => ({ from: read('from'), to: read('to') });
 
-/** `?from=…&to=…`, to be put behind an address. */
+/** Returns the query string `?from=…&to=…` for a time range, or an empty string if it is unbounded. */
 export const inSpan = ({ from, to }: Partial<Span>): string => {
   const query = new URLSearchParams({ ...(from && { from: from.toISOString() }), ...(to && { to: to.toISOString() }) });
   return query.size ? `?${query}` : '';
 };
 
-/** The address of something in the same log, which goes on being shown of the same time. */
+/** Appends the current query string to a URL, so that the link preserves the selected time range. */
 export const keepSpan = (to: string): string => to + (route.value.query.size ? `?${route.value.query}` : '');
 
 const choose = (span: Partial<Span>) =>
   go(`#/${[route.value.page, ...route.value.rest].map(encodeURIComponent).join('/')}${inSpan(span)}`);
 
-/** `10:42:05`, with the day when that is not today. */
+/** Formats a time as `10:42:05`, preceded by the date unless it is today. */
 const short = (at: Date) => {
   const { text } = moment(at);
   return moment(new Date()).text.startsWith(text.slice(0, 10)) ? text.slice(11) : text;

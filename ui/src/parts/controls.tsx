@@ -1,4 +1,4 @@
-// What is pressed and typed into.
+// Buttons and form controls.
 import type { ButtonHTMLAttributes, ComponentChildren, LooseInputHTMLAttributes } from 'preact';
 import { useId, useState } from 'preact/hooks';
 import { copyText } from '../app/copy.js';
@@ -7,12 +7,12 @@ import { Icon, type IconName } from './Icon.js';
 
 interface ButtonProps extends Omit<ButtonHTMLAttributes<HTMLButtonElement>, 'icon'> {
   icon?: IconName;
-  /** The one thing that the page is for. */
+  /** Styles the button as the primary action. */
   main?: boolean;
   danger?: boolean;
-  /** Only its icon is shown; the words are its name. */
+  /** If true, only the icon is shown, and the text becomes the accessible name and tooltip. */
   bare?: boolean;
-  /** Its key, shown in it. */
+  /** The keyboard shortcut to display on the button. */
   keys?: string;
   children: ComponentChildren;
 }
@@ -30,7 +30,7 @@ export function Button({ icon, main, danger, bare, keys, children, class: more =
   );
 }
 
-/** Keys as they stand on the keyboard; for the eye only. */
+/** Displays a keyboard shortcut as key caps. It is hidden from screen readers. */
 export function Keys({ of: keys }: { of: string }) {
   return <span class="keys" aria-hidden="true">{shownKeys(keys).map((key) => <kbd key={key}>{key}</kbd>)}</span>;
 }
@@ -49,7 +49,7 @@ export function Switch({ on, set, children, ...rest }: {
   );
 }
 
-/** What there is to choose from, and the words for it. */
+/** Props of a single-choice control. `of` maps each value to its label. */
 interface ChoiceProps<T extends string> {
   label: string;
   of: Readonly<Record<T, string>>;
@@ -58,11 +58,11 @@ interface ChoiceProps<T extends string> {
 }
 const entriesOf = <T extends string>(choices: Readonly<Record<T, string>>) => Object.entries(choices) as [T, string][];
 
-/** Choices that are called by their own names. */
+/** Builds choices whose labels equal their values. */
 export const named = (names: readonly string[]): Record<string, string> =>
   Object.fromEntries(names.map((name) => [name, name]));
 
-/** One of a few, all of them to be seen. */
+/** A segmented control, which shows all of a few choices at once. */
 export function Choice<T extends string>({ label, of: choices, value, set }: ChoiceProps<T>) {
   return (
     <span class="choice" role="group" aria-label={label}>
@@ -91,13 +91,13 @@ export function Select<T extends string>({ label, of: choices, value, set, hint 
 
 interface InputProps extends Omit<LooseInputHTMLAttributes<HTMLInputElement>, 'list'> {
   set: (text: string) => void;
-  /** The id of a `datalist`. */
+  /** The ID of a `datalist` with suggestions. */
   list?: string;
 }
 
 /**
- * Browsers propose only what begins like the value. Where there are proposals, it steps back while nobody has typed, so
- * that all of them are seen.
+ * A text input. Browsers filter suggestions by the current value, so a focused input with suggestions shows its value
+ * as a placeholder until the user types. That keeps all suggestions visible.
  */
 export function Input({ list, value, set, placeholder, ...rest }: InputProps) {
   const [isUntouched, setUntouched] = useState(false);
@@ -115,7 +115,7 @@ export function Input({ list, value, set, placeholder, ...rest }: InputProps) {
   );
 }
 
-/** In the corner of what it copies. */
+/** A button that copies `text`, placed in the corner of the element that shows it. */
 export function Copy({ text }: { text: string }) {
   const [copied, setCopied] = useState<string>();
   const isDone = copied === text;
@@ -131,11 +131,11 @@ export function Copy({ text }: { text: string }) {
 interface FieldProps extends Omit<LooseInputHTMLAttributes<HTMLInputElement>, 'list'> {
   label: string;
   set: (text: string) => void;
-  /** What to know before one types. */
+  /** Help text below the field. */
   hint?: string;
-  /** Anything else may be typed too. */
+  /** Suggested values. The user can also type any other value. */
   proposals?: readonly string[];
-  /** It is to be taken along. */
+  /** If true, the field has a copy button. */
   copies?: boolean;
 }
 

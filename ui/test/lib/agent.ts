@@ -1,8 +1,10 @@
-// An agent that has tidied up a user's notes: for tests and pictures of the page Agents.
+// Simulates an agent that tidies up a user's notes, for tests and screenshots of the Agents page.
 import { Agent } from '../../../tests/it/lib/mcp.js';
 import type { Server } from '../../../tests/it/lib/server.js';
 
-/** Three changes of six rows wait afterwards, and one call was refused. */
+/**
+ * Creates the notes and runs the agent. Afterward, three changes to six rows are pending, and one call was rejected.
+ */
 export async function tidyUp(server: Server, user: string): Promise<Agent> {
   const root = server.root();
   await root.all(`CREATE NAMESPACE IF NOT EXISTS app;

@@ -1,5 +1,5 @@
-// A server in the middle of its day: people who follow their conversations while others write, a topic with a group
-// that is behind and letters that were given up, jobs that fail and that try again, archived rows, slow statements.
+// Generates a realistic workload for screenshots: live queries with concurrent writes, a topic with a lagging consumer
+// group and dead letters, failed and retrying jobs, archived rows, and slow statements.
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Client } from '../../../tests/it/lib/http.js';
@@ -16,7 +16,10 @@ export interface Busy {
 
 const sleep = (ms: number) => new Promise((done) => setTimeout(done, ms));
 
-/** Archived rows of several people, and with `faults` a storage that has gone away since. */
+/**
+ * Archives the rows of several users and creates a backup. With `faults`, also breaks a storage and starts failing
+ * jobs.
+ */
 async function archive(server: Server, root: Client, faults: boolean): Promise<void> {
   const attic = join(server.dir, 'attic');
   await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}';
@@ -37,7 +40,7 @@ async function archive(server: Server, root: Client, faults: boolean): Promise<v
   }
 }
 
-/** After `fill`. Writes so many messages a second. */
+/** Starts the workload, which inserts about `rate` messages per second. The sample data must already be loaded. */
 export async function busy(server: Server, { rate = 50, faults = true } = {}): Promise<Busy> {
   const root = server.root();
   await root.all(`CREATE TOPIC chat.failed; CREATE TOPIC chat.events PARTITIONS 2 WITH (max_deliveries = 2,
@@ -72,7 +75,7 @@ export async function busy(server: Server, { rate = 50, faults = true } = {}): P
       for (const partition of [0, 1]) {
         await root.sql(`ACK chat.events PARTITION ${partition} GROUP 'mailer' UPTO OFFSET 100000000`);
       }
-      await root.sql("CONSUME FROM chat.events GROUP 'search' FROM EARLIEST LIMIT 2"); // it never acknowledges
+      await root.sql("CONSUME FROM chat.events GROUP 'search' FROM EARLIEST LIMIT 2"); // this group never acknowledges
       await sleep(400);
     }
   }

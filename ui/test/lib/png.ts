@@ -1,4 +1,5 @@
-// A smaller PNG of a screenshot: 256 colours, which a page of text does not exceed by much, in one byte each.
+// Shrinks a PNG screenshot by converting it to a palette of 256 colors, with one byte per pixel. A page that consists
+// mostly of text loses little quality.
 import { crc32, deflateSync, inflateSync } from 'node:zlib';
 
 const SIGNATURE = Buffer.from('\x89PNG\r\n\x1a\n', 'latin1');
@@ -14,11 +15,11 @@ function chunk(type: string, data: Buffer): Buffer {
 interface Pixels {
   width: number;
   height: number;
-  /** `0xrrggbb` */
+  /** One color per pixel, as `0xrrggbb`. */
   colours: Uint32Array;
 }
 
-/** Eight bits a channel, not interlaced: what browsers write. */
+/** Decodes a non-interlaced PNG with eight bits per channel, which is the format that browsers write. */
 function decode(png: Buffer): Pixels {
   const data: Buffer[] = [];
   for (let at = SIGNATURE.length; at < png.length;) {
@@ -58,7 +59,7 @@ export function shrink(png: Buffer): Buffer {
   const { width, height, colours } = decode(png);
   const counts = new Map<number, number>();
   colours.forEach((colour) => counts.set(colour, (counts.get(colour) ?? 0) + 1));
-  // The most frequent ones that are not nearly the same as one that was taken.
+  // Build the palette from the most frequent colors. The first pass skips colors that are close to a chosen one.
   const palette: number[] = [];
   for (const near of [12, 0]) {
     for (const [colour] of [...counts].sort((a, b) => b[1] - a[1])) {

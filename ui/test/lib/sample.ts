@@ -1,4 +1,4 @@
-// A server that looks lived in: for screenshots, and for tests that need something to look at.
+// Realistic sample data for screenshots, and for tests that need data to display.
 import assert from 'node:assert/strict';
 import type { Server } from '../../../tests/it/lib/server.js';
 
@@ -11,7 +11,7 @@ const talk: [string, string][] = [
   ['user', 'Yes, please, to my new address'],
 ];
 
-/** One of them after the other, in SQL. */
+/** Returns an SQL expression that cycles through the strings `all`, indexed by the SQL expression `by`. */
 const turns = (by: string, ...all: string[]) =>
   `(ARRAY[${all.map((one) => `'${one.replaceAll("'", "''")}'`).join(', ')}])[1 + (${by}) % ${all.length}]`;
 
@@ -27,7 +27,7 @@ const answers = turns('n / 2', 'It left Rotterdam this morning and should be wit
   'It does, at midnight.', 'With the label in the box. If it is lost, I can send you a new one.',
   'Glad to hear it. Have a good day!');
 
-/** 2,000 orders, and 3,006 messages, of which six are conversation 42. */
+/** Creates the sample tables with 2,000 orders and 3,006 messages, of which six belong to conversation 42. */
 export async function fill(server: Server): Promise<void> {
   const root = server.root();
   const { error } = await root.sql(`

@@ -1,13 +1,13 @@
-// What somebody does on a page before its picture is taken.
+// Defines the screenshots of the console: the page to open, and the actions to perform on it first.
 import type { Page } from 'playwright-core';
 import type { Server } from '../../../tests/it/lib/server.js';
 import { tidyUp } from './agent.js';
 
 export interface Scene {
-  /** Behind `#/`. */
+  /** The part of the URL after `#/`. */
   address: string;
   prepare?: (page: Page, server: Server) => Promise<void>;
-  /** Again before each picture: what is wet dries. */
+  /** Runs before each screenshot of the scene, because the highlight of a changed row fades. */
   each?: (page: Page, server: Server) => Promise<void>;
 }
 
@@ -126,7 +126,7 @@ const openFirst = (table: string, button: string) => async (page: Page) => {
   await page.getByRole('complementary').getByRole('button', { name: button }).first().waitFor();
 };
 
-/** While the server has to work: see busy.ts. */
+/** Scenes that need the workload of busy.ts. */
 export const busyScenes: Record<string, Scene> = {
   'overview-busy': { address: 'overview', prepare: (page) => page.getByText('Failed jobs').waitFor() },
   'live-one': { address: 'live', prepare: openFirst('Live queries', 'Open in SQL') },

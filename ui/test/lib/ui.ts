@@ -1,8 +1,8 @@
-// A browser that looks at the Admin UI of a real server, and takes nothing: an error in the console, a request to
-// anywhere else, one that fails, or a breach of the page's policy is a failure of the test.
+// Opens the console of a real server in a browser. A test fails on any error in the browser console, any request to
+// another origin, any failed request, and any violation of the page's Content-Security-Policy.
 //
-// The files are those in the server's binary, or with KALAMDB_UI=build/ui/files those of a folder: `scripts/ui.sh
-// build/ui` writes them in three seconds.
+// By default, the server uses the files that are embedded in its binary. Set KALAMDB_UI=build/ui/files to use the files
+// in that directory instead, which `scripts/ui.sh build/ui` builds in about three seconds.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -35,7 +35,7 @@ export async function startServers(options: StartOptions = {}): Promise<Server[]
   return all;
 }
 
-/** Tests need not call it. */
+/** Closes the browser and stops all servers. In test files, this happens automatically. */
 export async function stopAll(): Promise<void> {
   await (await browser)?.close();
   await Promise.all(servers.map((server) => server.stop()));
@@ -47,19 +47,19 @@ if (inTestFile) {
 }
 
 export interface Look extends BrowserContextOptions {
-  /** Messages of the console that the test means to cause. */
+  /** Matches the browser console errors that the test is expected to cause. */
   expected?: RegExp;
-  /** Such as `sql`; else the first page. */
+  /** The page to open, such as `sql`. The default is the home page. */
   address?: string;
 }
 
 export interface Ui {
   page: Page;
-  /** Fails when something went wrong since the page was opened. */
+  /** Fails if an unexpected error has occurred since the page was opened. */
   check(): void;
 }
 
-/** A browser of its own, without a session. */
+/** Opens the console in a new browser context, which has no session. */
 export async function open(server: Server, { expected, address = '', ...look }: Look = {}): Promise<Ui> {
   browser ??= openBrowser();
   const context = await (await browser).newContext({ viewport: { width: 1440, height: 860 }, ...look });
@@ -81,7 +81,7 @@ export interface Who extends Look {
   role?: string;
 }
 
-/** Logged in, at an address such as `sql`. The user is created when there is none. */
+/** Opens the console at an address such as `sql`, and logs in. Creates the user on first use. */
 export async function enter(server: Server, address = '', who: Who = {}): Promise<Ui> {
   const { user = 'alice', role = 'dba', ...look } = who;
   const known = users.get(server) ?? new Set();
@@ -106,10 +106,10 @@ interface Violation {
   nodes: { html: string; failureSummary?: string }[];
 }
 
-/** WCAG 2.2, A and AA. */
+/** Asserts that the page has no violations of WCAG 2.2, levels A and AA. */
 export async function assertAccessible(page: Page, what = ''): Promise<void> {
   const axe = readFileSync(resolve(root, 'ui/node_modules/axe-core/axe.min.js'), 'utf8');
-  await page.evaluate(axe); // by the debugger: the page's policy forbids a script of ours
+  await page.evaluate(axe); // runs through the debugger, because the page's policy forbids injected scripts
   const violations = await page.evaluate(async () => {
     const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
     const { axe: runner } = globalThis as unknown as {

@@ -1,4 +1,4 @@
-// The rows of a change, before and after.
+// Shows the rows of a change as a diff of their old and new values.
 import type { Agents, ChangedRow } from '@kalamdb/client/agents';
 import { useState } from 'preact/hooks';
 import { useLoad } from '../../data/load.js';
@@ -8,10 +8,13 @@ import { difference } from './difference.js';
 
 const ROWS = 10;
 const CHARS = 300;
-/** Of the text that has stayed, on each side of a difference. */
+/** Number of unchanged characters that are shown on each side of a difference. */
 const CONTEXT_CHARS = 60;
 
-/** An agent's text. It cannot turn the words around it, and a long one is cut until somebody asks for the rest. */
+/**
+ * Renders untrusted text from an agent. Bidirectional control characters are escaped, and long text is truncated until
+ * the user expands it.
+ */
 export function Said({ text }: { text: string }) {
   const [isWhole, setWhole] = useState(false);
   const isCut = !isWhole && text.length > CHARS;
@@ -38,7 +41,7 @@ export function RowName({ row: { tableName, key } }: { row: Pick<ChangedRow, 'ta
 const textOf = (value: unknown = null) =>
   (value === null ? null : value === '' ? "''" : typeof value === 'string' ? value : JSON.stringify(value));
 
-/** Numbers and times are compared as a whole. */
+/** Returns true if the string contains words. Other values, such as numbers and times, are compared as a whole. */
 const hasWords = (text: string | null): text is string => /\p{L}{2}/u.test(text ?? '');
 
 function Changed({ before, after }: { before: string | null; after: string | null }) {
@@ -63,7 +66,7 @@ function Row({ row }: { row: ChangedRow }) {
     return { name, key: Object.hasOwn(row.key ?? {}, name), old, now };
   });
   const changed = cells.filter(({ old, now, key }) => old !== now && !(key && operation !== 'update'));
-  /** A key says little to people: the row's first text tells which one it is. */
+  /** An updated row also shows its first text column, which identifies it to a reader better than its key does. */
   const title = operation === 'update' && cells.find(({ key, now }) => !key && hasWords(now));
   const [sign, words] = signs[operation];
   return (

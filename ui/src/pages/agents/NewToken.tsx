@@ -1,4 +1,5 @@
-// A form for a new token, and then its secret. The secret lives in this component alone, and goes with it.
+// The form that creates an agent token, and the dialog that shows its secret. The secret is held only in this
+// component's state and is discarded when the dialog closes.
 import type { Scope } from '@kalamdb/client/agents';
 import { useRef, useState } from 'preact/hooks';
 import { base, client } from '../../app/server.js';
@@ -9,7 +10,7 @@ import { Button, Choice, Field, named, Select } from '../../parts/controls.js';
 import { Dialog } from '../../parts/Dialog.js';
 import { budgetOptions, scopes, tokenName } from './scopes.js';
 
-/** For each client: where the text goes, and the text. */
+/** Returns an instruction and a configuration snippet for each MCP client. */
 function linesFor(secret: string): Record<string, [string, string]> {
   const [url, header] = [`${base}/mcp`, `Bearer ${secret}`];
   const json = (name: string, kalam: object = { type: 'http', url, headers: { Authorization: header } }) =>

@@ -1,4 +1,4 @@
-// The question that the page opens with, keep or undo, and the outcome of an undo.
+// The review prompt at the top of the Agents page (Keep or Undo all), and the result of an undo.
 import type { Pending, Undone } from '@kalamdb/client/agents';
 import { useEffect, useRef } from 'preact/hooks';
 import { count, counted } from '../../data/words.js';
@@ -40,7 +40,7 @@ export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
   dismiss: () => void;
 }) {
   const heading = useRef<HTMLHeadingElement>(null);
-  useEffect(() => heading.current!.focus(), [rows]); // the button that was pressed is gone, or far below
+  useEffect(() => heading.current!.focus(), [rows]); // the clicked button is gone or off screen
   const skipped = rows.filter(({ outcome }) => outcome === 'skipped');
   const back = rows.length - skipped.length;
   return (

@@ -1,4 +1,4 @@
-// Calls and changes in one list, the newest first. A call that changed rows is one entry with its change.
+// Lists tool calls and changes in one timeline, newest first. A call that changed rows is merged with its change.
 import type { Agents, Call, Change, ListOptions, Token } from '@kalamdb/client/agents';
 import { Fragment } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
@@ -14,7 +14,7 @@ export interface Entry {
   change?: Change;
 }
 
-/** So many of the changes that wait show their rows unasked, unless they have more than OPEN_ROWS. */
+/** Number of unreviewed changes that are expanded by default. Changes with more than OPEN_ROWS rows stay collapsed. */
 const OPEN_CHANGES = 5;
 const OPEN_ROWS = 100;
 
@@ -30,13 +30,13 @@ export async function readEntries(agents: Agents, options: ListOptions, withCall
       all.set(`call ${call.callId}`, { id: `call ${call.callId}`, at: call.calledAt, call });
     }
   }
-  // Before the end of a list that was cut, the other one alone would look like all that happened.
+  // If either list reached the limit, drop the entries before its oldest one, because that period would be incomplete.
   const last = options.limit! - 1;
   const since = Math.max(+(changes[last]?.changedAt ?? 0), withCalls ? +(calls[last]?.calledAt ?? 0) : 0);
   return { entries: [...all.values()].filter(({ at }) => +at >= since).sort((a, b) => +b.at - +a.at), more: since > 0 };
 }
 
-/** The statements of a call, each with its values; else its arguments as they came. */
+/** Returns the statements of a call with their parameters, or its raw arguments if it has no statements. */
 function statementsOf({ arguments: text }: Call): string[] {
   try {
     const given = JSON.parse(text) as { sql?: unknown; params?: unknown; statements?: (typeof given)[] };
@@ -46,12 +46,12 @@ function statementsOf({ arguments: text }: Call): string[] {
         (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
     }
   } catch {
-    // it was cut short, or has another shape
+    // The arguments were truncated or have a different structure.
   }
   return text === '{}' || text === '' ? [] : [text];
 }
 
-/** For each tool: its icon, and the words for a call that has succeeded and for one that has failed. */
+/** For each tool: its icon, the phrase for a successful call, and the verb phrase for a failed call. */
 const tools = new Map<string, [IconName, string, string]>([
   ['schema', ['table', 'looked at the tables', 'look at a table']],
   ['query', ['view', 'read', 'read']],
@@ -72,7 +72,7 @@ interface Acts {
 
 function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }: Acts & {
   entry: Entry;
-  /** Its rows are shown until somebody closes them. */
+  /** If true, the entry's rows are expanded until the user collapses them. */
   opens: boolean;
   isNew: boolean;
 }) {
@@ -135,7 +135,7 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
 }
 
 export function Timeline({ entries, tokens, ...acts }: Acts & { entries: Entry[]; tokens: Token[] }) {
-  /** Entries that come later than the page are wet. */
+  /** Time of the newest entry at the first render. Entries that arrive later are highlighted. */
   const newest = useMemo(() => +(entries[0]?.at ?? 0), []);
   const waiting = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
     change.inserted + change.updated + change.deleted <= OPEN_ROWS &&

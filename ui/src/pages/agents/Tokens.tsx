@@ -1,4 +1,4 @@
-// The tokens of a user beside the timeline, and one of them in a panel.
+// The list of a user's agent tokens next to the timeline, and the detail panel for one token.
 import type { Token } from '@kalamdb/client/agents';
 import { useState } from 'preact/hooks';
 import { go } from '../../app/route.js';

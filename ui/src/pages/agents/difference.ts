@@ -1,10 +1,10 @@
-// The difference between two texts, in whole words.
+// Computes the difference between two strings at word granularity.
 
 export interface Difference {
-  /** The beginning and the end that both have. */
+  /** The common prefix (`head`) and the common suffix (`tail`). */
   head: string;
   tail: string;
-  /** Between them, in the first text and in the second. */
+  /** The text between the prefix and the suffix in the old string (`removed`) and in the new string (`added`). */
   removed: string;
   added: string;
 }

@@ -1,5 +1,5 @@
-// Agents: the changes that wait for a look, all that agents have asked for and changed, and their tokens.
-// Names, reasons, statements and rows on this page are an agent's text: they are only ever set as text nodes.
+// The Agents page: changes that await review, the timeline of calls and changes, and the tokens. Names, reasons,
+// statements and rows on this page are untrusted agent input, and must be rendered only as text nodes.
 import { createAgents, type Agents, type Pending, type Undone } from '@kalamdb/client/agents';
 import { useMemo, useState } from 'preact/hooks';
 import { nameOfAccount } from '../../app/account.js';
@@ -38,7 +38,7 @@ function ChooseUser({ close }: { close: () => void }) {
   );
 }
 
-/** Keep and undo take one click, since neither loses anything. One runs at a time. */
+/** Returns the keep and undo actions, which run one at a time. They need no confirmation because they lose no data. */
 function useActs(agents: Agents) {
   const [state, setState] = useState<{ busy?: boolean; undone?: Undone; error?: Error }>({});
   async function act(answer: Promise<Undone | void>): Promise<void> {
@@ -62,7 +62,7 @@ function AgentsOf({ user }: { user?: string }) {
   const [shown, setShown] = useState<'all' | 'changes'>('all');
   const [limit, setLimit] = useState(PAGE);
   const acts = useActs(agents);
-  const live = user === undefined; // each look at another user's agents is a line of the audit log
+  const live = user === undefined; // polling another user's agents would flood the audit log
   const found = useLoad(async (signal) => {
     const [tokens, pending, timeline] = await heard(Promise.all([
       agents.tokens({ signal }), agents.pending({ signal }),

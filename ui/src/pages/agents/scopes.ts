@@ -1,8 +1,8 @@
-// Scopes in plain words, and the parts of statements about tokens.
+// Descriptions of token scopes, and SQL fragments for token statements.
 import type { Scope } from '@kalamdb/client/agents';
 import { quoteText } from '../../data/catalog.js';
 
-/** For each scope: its title, and what it means. */
+/** The title and description of each scope. */
 export const scopes: Record<Scope, [string, string]> = {
   read: ['Read', 'Its user’s own rows, and shared ones that are open to them.'],
   write: ['Change own rows', 'Rows that only its user sees. Every change can be undone.'],
@@ -14,6 +14,6 @@ export const scopes: Record<Scope, [string, string]> = {
 export const tokenName = (name: string, user?: string) =>
   quoteText(name) + (user === undefined ? '' : ` FOR USER ${quoteText(user)}`);
 
-/** Rows an hour, as they were typed; empty: no limit. */
+/** Returns the SQL options for the hourly row budgets, from form input. An empty string means no limit. */
 export const budgetOptions = (reads: string, writes: string) =>
   `MAX_READS = ${reads ? Number(reads) : 'NULL'}, MAX_WRITES = ${writes ? Number(writes) : 'NULL'}`;

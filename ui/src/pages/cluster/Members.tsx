@@ -1,4 +1,4 @@
-// The servers of a cluster side by side: whether each is well, what room it has, and whether it may be stopped.
+// Shows a card for each node of a cluster, with its health, its resources and whether it can be stopped safely.
 import { useState } from 'preact/hooks';
 import { bytes, count, duration } from '../../data/words.js';
 import { Act } from '../../parts/Act.js';
@@ -11,9 +11,9 @@ import { doing, lacksMajority, pace, summary, type Group, type Member } from './
 
 const MIB = 1024 * 1024;
 const LOW_SHARE = 0.1;
-const OFFSET_MS = 250; // from there on the server warns
+const OFFSET_MS = 250; // the server warns about clock offsets of this size or more
 
-/** What to do about a server that is away. */
+/** Shows recovery advice for a node that is offline. */
 function Gone({ member: { last_heard_at: heard }, leads }: { member: Member; leads: boolean }) {
   return (
     <>
@@ -93,7 +93,7 @@ function One({ member, leads }: { member: Member; leads: boolean }) {
   );
 }
 
-/** All shards are in one log, so they have the same figures. */
+/** Shows the state of the Raft log. All shards share one log, so the first group represents all of them. */
 function Log({ groups }: { groups: readonly Group[] }) {
   const [first] = groups;
   return first && (

@@ -1,4 +1,4 @@
-// A server by itself: how full it is, and into what it divides its data.
+// The Cluster page for a single server: its resource usage and its shards.
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { bytes, duration } from '../../data/words.js';
@@ -13,7 +13,7 @@ const kinds: Record<string, { title: string; holds: string }> = {
   user_data: { title: 'User tables', holds: 'each user’s own rows, all of them in one shard' },
 };
 
-/** How much of something is taken. */
+/** Shows the usage of a resource as a bar. */
 function Meter({ title, share, value, note }: { title: string; share: number; value: string; note: string }) {
   return (
     <li>

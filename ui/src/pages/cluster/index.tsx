@@ -1,4 +1,4 @@
-// The servers that the database runs on.
+// The Cluster page, which shows the nodes that run the database.
 import { useSql } from '../../data/load.js';
 import { Page } from '../../frame/Page.js';
 import { States } from '../../parts/States.js';

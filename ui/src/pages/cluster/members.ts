@@ -1,4 +1,4 @@
-// Servers as system.cluster has them, and what there is to say of all together.
+// Types for the rows of system.cluster, and helpers that describe the state of the nodes.
 import { count, counted } from '../../data/words.js';
 
 export interface Member {
@@ -8,7 +8,7 @@ export interface Member {
   api_addr: string;
   is_self: boolean;
   is_leader: boolean;
-  /** The server that is asked knows these of the others as they told them last; not of one that is away. */
+  /** The following fields hold the values that each node last reported, and are null for a node that is offline. */
   hostname: string | null;
   version: string | null;
   memory_mb: string | null;
@@ -25,7 +25,7 @@ export interface Member {
   clock_offset_ms: string | null;
   files_missing: string | null;
   settings_differ: string | null;
-  /** Why it must not be stopped now; null: it may. */
+  /** The reason why the node must not be stopped now, or null if it is safe to stop. */
   keep_running: string | null;
 }
 export interface Group {
@@ -43,14 +43,14 @@ export function lacksMajority(members: readonly Member[]): boolean {
   return voters.length > 0 && voters.filter(({ status }) => status === 'offline').length * 2 >= voters.length;
 }
 
-/** One word for a server's part; `leads`: any server does. */
+/** Returns a one-word label for a node's role. `hasLeader` is true if the cluster currently has a leader. */
 export const doing = ({ status, role }: Member, leads: boolean): string =>
   status === 'offline' ? 'away'
   : role === 'leader' ? 'leads'
   : !leads ? 'waits'
   : role === 'learner' ? 'joins' : 'follows';
 
-/** One sentence: whether all is well, or what is not. */
+/** Returns a one-sentence summary of the cluster's health. */
 export function summary(members: readonly Member[]): string {
   const away = members.filter(({ status }) => status === 'offline').map(({ node_id: id }) => id);
   const leader = members.find((one) => one.is_leader);
@@ -62,7 +62,7 @@ export function summary(members: readonly Member[]): string {
     : `All ${members.length} servers are well`;
 }
 
-/** How far a server is, in a few words. */
+/** Returns a short description of a node's replication state. */
 export function pace({ status, replication_lag: lag, files_missing: files }: Member): string {
   const behind = Number(lag ?? 0);
   return status === 'joining' ? 'joins, and has no vote yet'

@@ -1,4 +1,4 @@
-// The moment at which the rows of a table with history are shown.
+// The "As of" control, which selects the point in time at which a table with history is shown.
 import { useState } from 'preact/hooks';
 import { duration } from '../../data/words.js';
 import { Button, Field } from '../../parts/controls.js';

@@ -1,4 +1,4 @@
-// Whose rows are shown. Those of somebody else are looked at in their name, which is written to the audit log.
+// The "As user" control. Another user's rows are read by impersonating that user, which is recorded in the audit log.
 import { useState } from 'preact/hooks';
 import { nameOfAccount } from '../../app/account.js';
 import { userName, useUserId, useUsers } from '../../data/users.js';

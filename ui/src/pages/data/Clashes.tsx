@@ -1,4 +1,4 @@
-// Rows that somebody else has written while we did: both versions, and which one is to stay.
+// Resolves edit conflicts. Shows both versions of each row that was changed concurrently, and lets the user choose one.
 import { useState } from 'preact/hooks';
 import { toText } from '../../data/values.js';
 import { counted } from '../../data/words.js';

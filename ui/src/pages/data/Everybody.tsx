@@ -1,5 +1,5 @@
-// The newest rows of all users in one list. They are read in the name of each, which the audit log says; so it is done
-// once, and again when somebody asks.
+// Lists the latest rows of all users. The rows are read by impersonating each user, which adds audit log entries, so
+// the list is loaded once and refreshed only on request.
 import type { ComponentChildren } from 'preact';
 import type { Column, QueryResult, Row } from '@kalamdb/client';
 import { client } from '../../app/server.js';
@@ -14,9 +14,9 @@ import { OWNERS, type Owner } from './Owners.js';
 import { toRows } from './rows.js';
 import type { View } from './select.js';
 
-/** Rows of each user. */
+/** Maximum number of rows per user. */
 const MOST = 50;
-/** Before the table's own columns: whose row it is. */
+/** Name of the extra first column, which shows the owner of each row. */
 const USER = 'row of';
 
 interface Found {

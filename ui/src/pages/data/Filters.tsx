@@ -1,4 +1,4 @@
-// What is looked for: a column, how it compares, a value. The server is asked when one is confirmed.
+// Row filters, each with a column, an operator and a value. The rows are reloaded when a filter is confirmed.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Table } from '../../data/catalog.js';
 import { Button } from '../../parts/controls.js';
@@ -57,7 +57,7 @@ function One({ table, filter, fresh, set, remove }: OneProps) {
   );
 }
 
-/** One that is to be filled in. */
+/** Returns an empty filter for the user to fill in. */
 export const freshFilter = ({ columns }: Table): Filter =>
   ({ column: columns.find(({ key }) => !key)?.name ?? columns[0]!.name, is: 'eq', value: '' });
 

@@ -1,4 +1,4 @@
-// Rows of a file into a table, which is made when it is not there.
+// Imports a CSV file into a table, and creates the table if it does not exist.
 import { core, type QueryResponse } from '@kalamdb/client';
 import { useRef, useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
@@ -15,16 +15,16 @@ import { nameOf } from './place.js';
 
 interface Chosen extends Sample {
   file: File;
-  /** With it the server passes over what it has already, when the file is sent again. */
+  /** Idempotency key. If the file is sent again, the server skips the rows that it has already imported. */
   key: string;
 }
 interface Told {
   rows: number;
-  /** Row, line, reason. */
+  /** The rejected rows, each as its row number, line number and reason. */
   refused: string[][];
 }
 
-/** The columns of the table, in the order of the file. */
+/** Maps the file's columns to the table's columns, in file order. `unknown` is the first column without a match. */
 function match({ columns }: Sample, table: Table): { names: string[]; unknown?: string } {
   const found = columns.map(({ name }) => table.columns.find((one) => plainName(one.name) === plainName(name))?.name);
   const unknown = columns[found.indexOf(undefined)]?.name;
@@ -36,7 +36,7 @@ function toSql(sample: Sample, name: string, kind: Kind, table?: Table) {
   const [space, ...rest] = name.split('.');
   const lines = sample.columns.map(({ type }, i) =>
     `  ${quoteName(names[i]!)} ${type}${names[i] === 'id' ? ' PRIMARY KEY' : ''}`);
-  if (!names.includes('id')) { // a row without a key has no place of its own: it moves when it is changed
+  if (!names.includes('id')) { // adds a key, because a row without one changes its position when it is updated
     lines.unshift('  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()');
   }
   const isNewSpace = rest.length > 0 && !tables.value?.some(({ namespace }) => namespace === space);
@@ -56,7 +56,7 @@ async function send(copy: string, { file, key }: Chosen): Promise<Told> {
   return { rows: done!.row_count, refused: (refused?.rows ?? []) as string[][] };
 }
 
-/** `beside`: the table that is open. */
+/** Renders the import dialog. `open` is the open table, which is the default target if its columns match the file. */
 export function Import({ beside, close }: { beside?: Table; close: () => void }) {
   const [chosen, setChosen] = useState<Chosen>();
   const [name, setName] = useState('');

@@ -1,4 +1,4 @@
-// A form for a new table: a namespace, a kind, columns.
+// The form that creates a table, with its namespace, type and columns.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { isSystem, quoteName, readCatalog, tables, type Table } from '../../data/catalog.js';
@@ -28,7 +28,7 @@ export const options: Record<Kind, string> = {
   stream: "TYPE = 'STREAM', TTL_SECONDS = 60",
 };
 
-/** How long earlier versions of rows may be kept. */
+/** Suggested retention periods for row history. */
 export const histories = ['1 hour', '1 day', '7 days', '30 days'];
 
 const words = { key: 'Primary key', needed: 'Not null' };
@@ -51,7 +51,7 @@ function toSql(space: string, name: string, kind: Kind, history: string, columns
     `${options[kind]}${history && kind !== 'stream' ? `, HISTORY = '${history}'` : ''})`;
 }
 
-/** `beside`: a table whose namespace is proposed. */
+/** Renders the form. `open` is the open table, whose namespace is the default. */
 export function NewTable({ beside, close }: { beside?: Table; close: () => void }) {
   const spaces = [...new Set(tables.value?.filter((one) => !isSystem(one)).map(({ namespace }) => namespace))];
   const [space, setSpace] = useState((beside && !isSystem(beside) ? beside.namespace : spaces[0]) ?? 'app');
@@ -62,7 +62,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
     column({ name: 'id', type: 'BIGINT', key: true, value: 'SNOWFLAKE_ID()' }), column(),
   ]);
   const list = useRef<HTMLTableElement>(null);
-  useLayoutEffect(() => { // a column that was added is to be named
+  useLayoutEffect(() => { // focuses the name field of a newly added column
     if (columns.length > 2) {
       list.current!.querySelector<HTMLElement>('tr:last-child input')!.focus();
     }

@@ -1,4 +1,4 @@
-// Users who have rows in a table, the most first.
+// Lists the users who have rows in a table, in descending order of row count.
 import { route } from '../../app/route.js';
 import { isAdmin } from '../../app/session.js';
 import type { Table as DataTable } from '../../data/catalog.js';
@@ -14,7 +14,7 @@ export interface Owner {
   rows: string;
 }
 
-/** Numbers are about right, as those of `system.user_stats`. */
+/** Selects the users with the most rows in a table. The counts come from `system.user_stats` and are approximate. */
 export const OWNERS = `SELECT user_id, rows FROM system.user_stats
   WHERE namespace_id = $1 AND table_name = $2 AND rows > 0 ORDER BY rows DESC, user_id LIMIT 100`;
 

@@ -1,4 +1,4 @@
-// The policies of a SHARED table, and what they leave of its rows for one user.
+// Lists the policies of a SHARED table, and previews the rows that they allow a given user to see.
 import { useState } from 'preact/hooks';
 import type { QueryResult } from '@kalamdb/client';
 import { nameOfAccount } from '../../app/account.js';
@@ -24,7 +24,7 @@ interface Policy {
   with_check: string | null;
 }
 
-/** Rows on each side. */
+/** Maximum number of rows in each of the two previews. */
 const MOST = 200;
 
 const newPolicy = (table: string): Step => ({
@@ -41,7 +41,7 @@ const newPolicy = (table: string): Step => ({
     `${command === 'INSERT' ? 'WITH CHECK' : 'USING'} (${condition})`,
 });
 
-/** `policies`: the rows are read again when they change. */
+/** Previews the rows that are visible to `user`. The rows are reloaded whenever the `policies` string changes. */
 function Seen({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
   const name = fullName(table);
   const title = user === undefined ? 'All rows' : `As ${userName(user)}`;

@@ -1,4 +1,5 @@
-// A file for a cell. A statement with a file is sent alone: the rest stays staged, and a new row goes with its file.
+// Uploads a file into a FILE cell. The statement is sent on its own, so other edits stay staged. If the cell belongs to
+// a new row, that row is inserted together with the file.
 import type { Row } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { client } from '../../app/server.js';
@@ -12,7 +13,7 @@ import type { View } from './select.js';
 
 export interface FileCell {
   column: string;
-  /** One of both. */
+  /** The existing row (`row`) or the staged new row (`added`). Exactly one of them is set. */
   row?: DataRow;
   added?: Added;
 }

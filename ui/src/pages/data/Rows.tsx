@@ -1,4 +1,4 @@
-// The rows of a table: followed as they change, and written in place.
+// The Rows tab of a table: a grid that updates live and can be edited in place.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { Row } from '@kalamdb/client';
@@ -26,7 +26,7 @@ import { openRows, type DataRow, type OpenRows, type Shown } from './rows.js';
 import { save } from './save.js';
 import { allSql, as, hasVersions, keysOf, orderOf, type Filter, type View } from './select.js';
 
-/** The rows, and a way to ask for more of them. */
+/** Loads the rows of a view. Returns their current state and a handle for loading more. */
 function useRows(view: View): { now?: Shown; open?: OpenRows } {
   const [now, setNow] = useState<Shown>();
   const [times, setTimes] = useState(0);
@@ -38,7 +38,7 @@ function useRows(view: View): { now?: Shown; open?: OpenRows } {
       follow: live.value && !view.asOf,
       renew: () => setTimes((n) => n + 1),
       told: (next) => {
-        if (next.rows.length > 0 || !next.loading) { // what was there stays until the new is
+        if (next.rows.length > 0 || !next.loading) { // keeps the old rows until the new ones arrive
           setNow(next);
         }
         for (const [key, { row }] of edits.staged.peek().edits) {
@@ -55,21 +55,21 @@ function useRows(view: View): { now?: Shown; open?: OpenRows } {
   return { now, open: open.current };
 }
 
-/** `head`: what stands above the rows, with what can be done to them. */
+/** Renders the grid with its toolbar and footer. `head` is the start of the header, before the row actions. */
 export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   const { table, filters, by, down, asUser } = view;
   const { now, open } = useRows(view);
   const whose = asUser === undefined ? '' : `?user_id=${encodeURIComponent(asUser)}`;
   const [chosen, setChosen] = useState<{ from: number; to: number; at: Place }>();
-  /** As it was when somebody began to type into it. */
+  /** The row as it was when the user started to edit a cell, for detecting concurrent changes. */
   const begun = useRef<DataRow>(undefined);
   const [reviewing, setReviewing] = useState(false);
-  /** The cell that a file is chosen for. */
+  /** The cell for which the upload dialog is open. */
   const [putting, setPutting] = useState<FileCell>();
-  /** A row that was added, and has its place where nobody has scrolled yet. */
+  /** A newly inserted row that sorts after the rows loaded so far. */
   const [farther, setFarther] = useState<Row>();
   useMemo(() => edits.turnTo(whoseRows(view)), []);
-  /** A filter that is being made. */
+  /** The new filter that the user is filling in. */
   const [filter, setFilter] = useState<Filter>();
   const staged = edits.staged.value;
   const canWrite = hasVersions(table) && !view.asOf && !(table.kind === 'shared' && isUser() && !table.rowSecurity);
@@ -141,7 +141,9 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
     }
   }
 
-  /** The one that has the keys, else the first one: rows can be found that are near to it. */
+  /**
+   * Similarity search uses the focused cell if it holds an embedding, or else the first embedding in the focused row.
+   */
   const at = chosen && rowAt(chosen.at.row);
   const meaning = at && [columns[chosen.at.column]!, ...columns].find(({ name, data_type: type }) =>
     isEmbedding(type) && at.values[name]);
@@ -172,7 +174,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   ]);
 
   const rows = added.length + (now?.rows.length ?? 0);
-  /** Others may have rows that are not seen. */
+  /** True if only the current user's rows are shown, while other users may have rows in the table too. */
   const isMine = /user|stream/.test(table.kind) && asUser === undefined && !isUser();
   const isEmpty = now?.ended && !now.loading && !now.error && rows === 0;
   return (

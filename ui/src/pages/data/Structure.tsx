@@ -1,4 +1,5 @@
-// How a table is made, and a form for each way to change that. What reads every row says so.
+// The Structure tab: a table's columns, indexes, constraints and schema versions, with forms to change them. Forms for
+// changes that scan the whole table show a warning.
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { fullName, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
@@ -84,7 +85,10 @@ export function Structure({ table }: { table: DataTable }) {
   const columns = useSql<Described>(`DESCRIBE TABLE ${name}`);
   const toItem = (one: Step): MenuItem => ({ title: one.title, danger: one.danger, run: () => setStep(one) });
 
-  /** Nobody is to ask for the table that was, not even until the catalog has been read again. */
+  /**
+   * Updates the cached catalog after a rename or drop, and navigates away, so that no component queries the old name
+   * before the catalog is reloaded.
+   */
   function leave(now?: DataTable): void {
     tables.value = tables.peek()!.flatMap((one) => (one !== table ? [one] : now ? [now] : []));
     go(now ? href('data', nameOf(now), 'structure') : href('data'), { replace: true });
@@ -201,12 +205,12 @@ const addColumn = (table: string): Step => ({
     `ALTER TABLE ${table} ADD COLUMN ${quoteName(name!)} ${type}${value ? ` DEFAULT ${value}` : ''}`,
 });
 
-/** Kinds of indexes. */
+/** Display names of the index types. */
 const kinds = {
   btree: 'B-tree', unique: 'Unique B-tree', text: 'Full text search', hnsw: 'Vector search (HNSW)',
 };
 
-/** Indexes, foreign keys, checks, versions and the statement that makes the table. */
+/** Shows the table's indexes, foreign keys, check constraints, schema versions and CREATE TABLE statement. */
 function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
   const name = fullName(table);
   const indexes = useSql<Index>(`SHOW INDEXES FROM ${name}`);
@@ -373,7 +377,7 @@ function ForeignKeys({ table, ask }: { table: DataTable; ask: (step: Step) => vo
   );
 }
 
-/** The newest first, each with what changed. */
+/** Lists the table's schema versions and the changes in each, newest first. */
 function Versions({ of: all }: { of: Version[] }) {
   const numbers = [...new Set(all.map((one) => one.schema_version))].sort((a, b) => b - a);
   const rows = numbers.map((number) => {

@@ -1,4 +1,4 @@
-// All tables, by namespace.
+// The sidebar of the Data page, which lists all tables by namespace.
 import { useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { tables, type Table } from '../../data/catalog.js';

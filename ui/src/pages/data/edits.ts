@@ -1,5 +1,5 @@
-// What somebody wants to change, until it is sent: all of it in one transaction, each row by its key and the version
-// that was looked at. Only cells that were written are sent.
+// Staged edits of the data grid. They are sent together in one transaction, and only edited cells are written. Each row
+// is identified by its key and the version that the user saw, so that concurrent changes are detected.
 import { signal } from '@preact/signals';
 import type { DataType, Row } from '@kalamdb/client';
 import { session } from '../../app/session.js';
@@ -14,7 +14,7 @@ export interface Edit {
   row: DataRow;
   values: Values;
   gone?: boolean;
-  /** Somebody else has written the same cells meanwhile, or deleted the row: null. */
+  /** Set on a conflict: the current row if another client changed the same cells, or null if it deleted the row. */
   theirs?: Row | null;
 }
 export interface Added {
@@ -43,7 +43,7 @@ export function discard(): void {
 }
 const kept = new Map<string, Staged>();
 let current = '';
-/** Each table, and each user's rows, have their own: they are still there when one comes back. */
+/** Switches to the staged edits of another view (table and user). The edits of the previous view are retained. */
 export function turnTo(what: string): void {
   if (what !== current) {
     kept.set(current, staged.peek());
@@ -58,7 +58,7 @@ export const countOf = ({ edits, added }: Staged) => edits.size + added.length;
 
 addEventListener('beforeunload', (event) => {
   if (session.peek().state === 'in' && [staged.peek(), ...kept.values()].some((one) => countOf(one) > 0)) {
-    event.preventDefault(); // the browser asks whether they may be lost
+    event.preventDefault(); // makes the browser confirm leaving with unsaved edits
   }
 });
 
@@ -83,7 +83,7 @@ export function change(view: View, row: DataRow, name: string, text: string | nu
   stage(withEdit(row.key, Object.keys(values).length > 0 ? edit : undefined));
 }
 
-/** Or takes it back, when all of them are to go already. */
+/** Marks rows for deletion, or unmarks them if all of them are already marked. */
 export function toggleGone(rows: readonly DataRow[]): void {
   const edits = new Map(staged.value.edits);
   const isBack = rows.every(({ key }) => edits.get(key)?.gone);
@@ -111,8 +111,9 @@ export function removeAdded(keys: readonly string[]): void {
 }
 
 /**
- * A newer version of a row has come. Where somebody else has written other cells than we, ours go on top of it; the
- * same ones are for us to look at. True when nothing stands in the way of sending it.
+ * Rebases a staged edit onto a newer version of its row (`now`, which is null if the row was deleted). If the
+ * concurrent change affected the same cells, marks the edit as a conflict for the user to resolve. Returns true if the
+ * edit still has to be sent and has no conflict.
  */
 export function meet(view: View, key: string, now: Row | null): boolean {
   const edit = staged.value.edits.get(key);
@@ -122,7 +123,8 @@ export function meet(view: View, key: string, now: Row | null): boolean {
   const text = (row: Row, name: string) =>
     toText(row[name], view.table.columns.find((column) => column.name === name)!.type);
   const left = Object.entries(edit.values).filter(([name, ours]) => !now || ours !== text(now, name));
-  if (left.length === 0 && !edit.gone) { // it is as we want it: our own write, or the same one by somebody else
+  if (left.length === 0 && !edit.gone) {
+    // The row already has the staged values, through this client's write or an identical one.
     staged.value = withEdit(key, undefined);
     return false;
   }
@@ -136,7 +138,7 @@ export function meet(view: View, key: string, now: Row | null): boolean {
   return !clashes;
 }
 
-/** Ours is written over theirs, or not at all. */
+/** Resolves a conflict: rebases the staged edit onto the other version if `isOurs`, or else discards the edit. */
 export function settle(key: string, isOurs: boolean): void {
   const edit = staged.value.edits.get(key)!;
   const { theirs } = edit;
@@ -146,19 +148,22 @@ export function settle(key: string, isOurs: boolean): void {
 
 export interface Change {
   sql: string;
-  /** The row it is about; none for a new one. */
+  /** The staged edit that this statement applies; absent for an INSERT. */
   edit?: Edit;
   added?: Added;
 }
 
-/** A statement is 1 MB at most, a parameter half of that: longer values go beside the statement, in pieces. */
+/** Splits a long value into several parameters, because a statement is limited to 1 MB and a parameter to half that. */
 const piece = /[^]{1,100000}/gu;
 
-/** `params`: takes long values, which are `$1 || $2` and so on then. */
+/**
+ * Builds one statement per staged change, skipping conflicts. If `params` is given, long values are appended to it and
+ * referenced as `$1 || $2` and so on.
+ */
 export function toChanges(view: View, { edits, added }: Staged, params?: string[]): Change[] {
   function write(text: string | null, type?: DataType): string {
     if (text !== null && type === 'File') {
-      return `FILE(${literal(text)})`; // by the name that it is sent with
+      return `FILE(${literal(text)})`; // refers to the uploaded file by name
     }
     if (!params || !text || text.length < 10_000) {
       return literal(text, type);
@@ -188,7 +193,7 @@ export function toChanges(view: View, { edits, added }: Staged, params?: string[
   return [...changes, ...inserts];
 }
 
-/** Rows of a STREAM table are written one by one: it takes part in no transaction. */
+/** Returns false for STREAM tables, which do not support transactions, so their rows are written one at a time. */
 export const isAtomic = ({ table }: View) => table.kind !== 'stream';
 
 export function toSql(view: View, changes: readonly Change[]): string {
@@ -196,7 +201,7 @@ export function toSql(view: View, changes: readonly Change[]): string {
   return (all.length > 1 && isAtomic(view) ? ['BEGIN', ...all, 'COMMIT'] : all).join(';\n');
 }
 
-/** They are written: what is left is what was in the way. */
+/** Removes the changes that were written from the staged edits, which leaves only those that were not applied. */
 export function written(done: readonly Change[]): void {
   const edits = new Map(staged.value.edits);
   done.forEach(({ edit }) => edit && edits.delete(edit.row.key));

@@ -1,4 +1,4 @@
-// A file of values, as spreadsheets write them: its columns, and the types that its values fit into.
+// Reads the start of a CSV file to detect its delimiter, its column names and their types.
 export interface FileColumn {
   name: string;
   type: string;
@@ -8,10 +8,10 @@ export interface Sample {
   columns: FileColumn[];
 }
 
-/** As much is looked at for the types. */
+/** Number of bytes that are sampled for type detection. */
 const SAMPLE_BYTES = 2 ** 20;
 
-/** Narrowest first. What begins with a 0, like the number of a telephone, is a text. */
+/** Patterns for type detection, narrowest type first. Digits with a leading zero, such as a phone number, are TEXT. */
 const types: [string, RegExp][] = [
   ['BIGINT', /^-?(0|[1-9]\d{0,17})$/],
   ['DOUBLE', /^-?(?=[\d.]{1,16}$)(0|[1-9]\d*)(\.\d+)?$/],
@@ -38,7 +38,7 @@ export async function sampleOf(file: Blob): Promise<Sample> {
   const delimiter = [',', ';', '\t'].sort((a, b) => first.split(b).length - first.split(a).length)[0]!;
   const [names = [], ...rows] = lines(text, delimiter);
   if (file.size > SAMPLE_BYTES) {
-    rows.pop(); // cut in the middle
+    rows.pop(); // the last sampled row may be incomplete
   }
   return {
     delimiter,
@@ -50,6 +50,6 @@ export async function sampleOf(file: Blob): Promise<Sample> {
   };
 }
 
-/** "Order Date" is the column `order_date`. */
+/** Converts a header such as "Order Date" to a column name such as `order_date`. */
 export const plainName = (name: string) =>
   name.trim().toLowerCase().replace(/[^\p{L}\d]+/gu, '_').replace(/^_+|_+$/g, '') || 'column';

@@ -1,4 +1,4 @@
-// The tables: their rows, how they are made, and what they take.
+// The Data page, which shows the rows, structure, policies and storage of each table.
 import { useEffect, useState } from 'preact/hooks';
 import { useCommands } from '../../app/commands.js';
 import { go, href, route } from '../../app/route.js';
@@ -24,14 +24,14 @@ import { Tables } from './Tables.js';
 
 const parts = { rows: 'Rows', structure: 'Structure', policies: 'Policies', storage: 'Storage' };
 const lastTable = stored('data.table', '');
-/** STREAM tables, views and those of the server have no files. */
+/** Returns true if the Storage tab applies. STREAM tables, views and system tables have no archived files. */
 const isArchived = ({ kind }: Table) => isAdmin() && /user|shared/.test(kind);
 const hasPolicies = ({ kind, rowSecurity }: Table) => !isUser() && (kind === 'shared' || rowSecurity !== undefined);
 const hasPart = (table: Table, part: string) =>
   part === 'storage' ? isArchived(table) : part !== 'policies' || hasPolicies(table);
 const isWide = () => matchMedia('(min-width: 701px)').matches;
 
-/** Which table it is, and its parts. */
+/** Shows the table's name and its tabs. */
 function Head({ view, part = 'rows' }: { view: View; part?: string }) {
   const { table, asUser } = view;
   const name = nameOf(table);

@@ -1,11 +1,12 @@
-// The page's address: `#/data/chat.messages?f=role:eq:user&by=created_at&down`. What it shows can be sent to others.
+// Converts between a view and its URL, such as `#/data/chat.messages?f=role:eq:user&by=created_at&down`, so that a view
+// can be shared as a link.
 import { go, href, route } from '../../app/route.js';
 import type { Table } from '../../data/catalog.js';
 import { operators, type Filter, type Operator, type View } from './select.js';
 
 export const nameOf = ({ namespace, name }: Pick<Table, 'namespace' | 'name'>) => `${namespace}.${name}`;
 
-/** Which rows: a user may be named `undefined`. */
+/** Returns a key for a view's table, user and time. It uses JSON because a user could be named `undefined`. */
 export const whoseRows = ({ table, asUser, asOf }: View) => JSON.stringify([nameOf(table), asUser, asOf]);
 
 export function readView(table: Table): View {
@@ -16,7 +17,7 @@ export function readView(table: Table): View {
       ? [{ column: column!, is: is as Operator, value: value! }] : [];
   });
   const get = (name: string) => query.get(name) ?? undefined;
-  const asOf = new Date(get('at') ?? NaN).toJSON() ?? undefined; // null for text that is no moment
+  const asOf = new Date(get('at') ?? NaN).toJSON() ?? undefined; // toJSON() returns null for an invalid date
   return { table, filters, by: get('by'), down: query.has('down'), asUser: get('as'), asOf };
 }
 

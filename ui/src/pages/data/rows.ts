@@ -1,8 +1,9 @@
-// The rows of a table as far as somebody has scrolled, kept up to date by a live query that tells of changes alone.
+// Loads the rows of a table page by page as the user scrolls, and keeps them current with a live query that delivers
+// only changes.
 //
-// Pages and changes come in any order: of two versions of a row the one with the higher `_seq` counts, also when that
-// is its deletion. A row has its place in the order; one that belongs behind the last page is left to the pages to
-// come, unless one of them is on its way: that may have been read before the row was written.
+// Pages and changes can arrive in any order, so the version of a row with the higher `_seq` wins, even if it is a
+// deletion. A changed row that sorts after the last loaded page is dropped, because a later page will include it. If a
+// page is being loaded, the row is buffered instead, because that page may have been read before the change.
 import type { Column, KalamError, LiveEvent, QueryResult, Row } from '@kalamdb/client';
 import { core } from '@kalamdb/client';
 import { compareRows } from '@kalamdb/client/order';
@@ -15,47 +16,47 @@ export type DataRow = LiveRow;
 export interface Shown {
   columns: readonly Column[];
   rows: readonly DataRow[];
-  /** There are no more. */
+  /** True if all rows have been loaded. */
   ended: boolean;
-  /** There are more, which cannot be read here. */
+  /** True if there are more rows, but the table does not support paging. */
   cut: boolean;
   loading: boolean;
   error?: KalamError;
-  /** How many there are in all, once they were counted. */
+  /** Total number of matching rows, once they have been counted. */
   total?: number;
-  /** When something has changed last. */
+  /** Time of the last change, in milliseconds since the epoch. */
   at: number;
 }
 
 export interface OpenRows {
   more: () => void;
-  /** After an error. */
+  /** Retries loading after an error. */
   again: () => void;
-  /** The newest version of a row that is shown. */
+  /** Returns the latest version of a loaded row. */
   get: (key: string) => DataRow | undefined;
   has: (row: Row) => boolean;
-  /** Takes rows as a statement of ours has left them. */
+  /** Merges in rows that this client has just written. */
   take: (rows: readonly Row[]) => void;
-  /** Takes out rows that are gone. */
+  /** Removes rows that this client has just deleted. */
   drop: (rows: readonly Row[]) => void;
   stop: () => void;
 }
 
-/** A page has as many rows as are there already, between these. */
+/** Bounds of the page size, which otherwise equals the number of rows already loaded. */
 const PAGE_MIN = 200;
 const PAGE_MAX = 5000;
-/** But not more cells than a browser reads in a moment. */
+/** Maximum number of cells per page, so that a page of a wide table is still quick to parse. */
 const PAGE_CELLS = 100_000;
-/** So many rows that came by themselves are kept behind what somebody has scrolled to. */
+/** Number of rows from live changes that are retained beyond the rows that were loaded by scrolling. */
 const AHEAD_MAX = 1000;
-/** Rows of what has no versions, and so no pages. */
+/** Maximum number of rows for views and system tables, which cannot be paged. */
 const ROWS_MAX = 1000;
-/** Who cannot be followed within that time is shown all the same, and again when it can. */
+/** If the subscription is not acknowledged within this time, the rows are loaded anyway, and reloaded once it is. */
 const ACK_MS = 1500;
 const COUNT_EVERY_MS = 5000;
-/** Deletions to be remembered: a page that was read before them may still be on its way. */
+/** Number of deletions to remember while a page is loading, because the page may have been read before them. */
 const GONE_MAX = 1000;
-/** So many when none is: the answer to a statement of ours may come after somebody else's deletion. */
+/** Number of deletions to remember otherwise, because the response to a write may arrive after a later deletion. */
 const GONE_MIN = 100;
 
 const versionOf = (row: Row) => BigInt(String(row._seq ?? 0));
@@ -66,14 +67,14 @@ export const toRows = ({ schema, rows }: QueryResult): Row[] => rows!.map((cells
 export interface OpenOptions {
   follow: boolean;
   told: (now: Shown) => void;
-  /** The columns have changed, or too much else: all has to be read anew. */
+  /** Called if all rows must be reloaded, because the columns changed or the subscription lost track of the changes. */
   renew: () => void;
 }
 
 export function openRows(view: View, { follow, told, renew }: OpenOptions): OpenRows {
   const { table } = view;
   const keys = keysOf(table);
-  /** Else each version of a row is another one. */
+  /** False if the table has no primary key, in which case each version of a row counts as a separate row. */
   const hasKey = keys[0] !== '_seq';
   const stopped = new AbortController();
   const keyOf = (row: Row) => JSON.stringify(keys.map((name) => row[name]));
@@ -84,17 +85,17 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
   const now: Shown = { columns: [], rows, ended: false, cut: false, loading: false, at: 0 };
   let compare: (a: Row, b: Row) => number = () => 0;
   let cursor: Cursor = { nulls: false };
-  /** Rows behind the last page, while the next one is loaded. */
+  /** Changed rows that sort after the last page and arrived while the next page was loading. */
   let meanwhile: Row[] = [];
   let frame = 0;
   let counting: ReturnType<typeof setTimeout> | undefined;
-  /** Rows that were asked for. */
+  /** Number of rows that were requested through paging. */
   let asked = 0;
 
   function tell(): void {
     frame ||= requestAnimationFrame(() => {
       frame = 0;
-      told({ ...now, rows: rows.slice() }); // a row in sight keeps its number until the next are
+      told({ ...now, rows: rows.slice() }); // a copy keeps row indexes stable until the next update
     });
   }
 
@@ -112,7 +113,7 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     rows.splice(placeOf(row.values), 1);
   }
 
-  /** Gives back what came by itself and nobody looks at: pages bring it again. */
+  /** Drops excess rows that live changes added beyond the scrolled range. Paging loads them again when needed. */
   function trim(): void {
     if (hasVersions(table) && !now.loading && rows.length > asked + 2 * AHEAD_MAX) {
       rows.splice(asked + AHEAD_MAX).forEach(({ key }) => known.delete(key));
@@ -122,7 +123,9 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     }
   }
 
-  /** `wet`: it was written just now. */
+  /**
+   * Inserts or updates a row, unless a newer version is known. If `isLive` is true, its changed cells are highlighted.
+   */
   function put(values: Row, wet: boolean): void {
     const key = keyOf(values);
     const old = known.get(key);
@@ -193,7 +196,7 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     meanwhile.forEach((row) => put(row, true));
   }
 
-  /** Without versions there is no way to go on: the first rows have to do. */
+  /** Loads only the first rows of a view or system table, which has no row versions to page by. */
   async function readFirst(): Promise<void> {
     const found = await read(pageSql(view, cursor, ROWS_MAX + 1));
     found.slice(0, ROWS_MAX).forEach((values, i) => rows.push({ key: String(i), values, written: {} }));
@@ -222,25 +225,25 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     }
   }
 
-  /** All rows that were read may have been deleted, while there are others behind them. */
+  /** Loads the next page if all loaded rows have been deleted, because more rows may follow them. */
   function refill(): void {
     if (rows.length === 0 && !now.error) {
       void more();
     }
   }
 
-  /** Again when rows have come or gone, but not all the time. */
+  /** Schedules a count of the matching rows in `wait` milliseconds, unless one is already scheduled. */
   function count(wait = 0): void {
     if (now.ended || now.error) {
       return;
     }
     counting ??= setTimeout(async () => {
-      counting = undefined; // what comes from now on may not be in it
+      counting = undefined; // later changes may need another count
       try {
         now.total = Number((await read(allSql(view, 'count(*) AS n')))[0]!.n);
         tell();
       } catch {
-        // the rows say what is wrong
+        // Loading the rows reports the same error.
       }
     }, wait);
   }
@@ -252,11 +255,11 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
         renew();
       }
       acknowledged = columns;
-    } else if (event.type === 'initial_data_batch') { // what has changed while the connection was lost
+    } else if (event.type === 'initial_data_batch') { // Changes that were missed while the connection was down.
       if (hasKey) {
         event.rows.forEach((row) => put(row, true));
       } else if (event.rows.length > 0) {
-        renew(); // nothing tells which versions they replace
+        renew(); // without a key, the replaced versions are unknown
       }
     } else if (event.type === 'change' && event.change_type !== 'flush') {
       if ('rows' in event) {

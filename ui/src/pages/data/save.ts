@@ -1,4 +1,4 @@
-// Sends what is staged, and finds out about rows that somebody else has changed meanwhile.
+// Saves the staged edits, and detects rows that were changed concurrently.
 import type { KalamError, QueryResult, Row } from '@kalamdb/client';
 import { client, look } from '../../app/server.js';
 import { newId } from '../../app/settings.js';
@@ -7,12 +7,12 @@ import { isAtomic, meet, staged, toChanges, written, type Change } from './edits
 import { toRows, type OpenRows } from './rows.js';
 import { keysOf, rowSql, type View } from './select.js';
 
-/** Rows that many others write too are tried again so often. */
+/** Maximum number of attempts, both for a lost response and for rows that keep changing concurrently. */
 const TRIES = 5;
 
 /**
- * One transaction. When its answer is lost, it is sent again until it is known whether it has happened: the key keeps
- * it from happening twice, and makes it a transaction without BEGIN and COMMIT.
+ * Sends the changes as one transaction, and retries after a retryable error such as a lost response. The idempotency
+ * key prevents the changes from being applied twice, and makes the request a transaction without BEGIN and COMMIT.
  */
 async function send(view: View, changes: readonly Change[], params: string[]): Promise<QueryResult[]> {
   const sql = changes.map((change) => change.sql).join(';\n');
@@ -29,7 +29,7 @@ async function send(view: View, changes: readonly Change[], params: string[]): P
   }
 }
 
-/** The rows with these keys as they are now. The answer to a write has only their keys, since it is kept. */
+/** Reads the current rows with these keys. Writes return only keys, because the server stores their responses. */
 export async function readRows(view: View, keys: readonly Row[]): Promise<Row[]> {
   if (keys.length === 0) {
     return [];
@@ -39,8 +39,8 @@ export async function readRows(view: View, keys: readonly Row[]): Promise<Row[]>
 }
 
 /**
- * What is in the way stays staged, with the other version beside it. Returns rows that were added and are not among
- * those that have been loaded.
+ * Writes the staged edits. Conflicting edits stay staged, together with the other version of the row. Returns the
+ * inserted rows that are outside the loaded range.
  */
 export async function save(view: View, open: OpenRows): Promise<Row[]> {
   const farther: Row[] = [];
@@ -57,12 +57,12 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
     const read = (isAdded: boolean) =>
       readRows(view, changes.flatMap((change, at) => (Boolean(change.added) === isAdded ? keysAt(at) : [])));
     const [changed, added] = await Promise.all([read(false), read(true)]).catch(() => {
-      reloads.value++; // they are written, and come with all others
+      reloads.value++; // the write succeeded, so reload all rows instead
       return [[], []];
     });
     open.take([...changed, ...added]);
     farther.push(...added.filter((row) => !open.has(row)));
-    const isNew = keysOf(view.table)[0] === '_seq'; // each version of a row without a key is another row
+    const isNew = keysOf(view.table)[0] === '_seq'; // without a key, each version counts as a separate row
     open.drop(done.flatMap(({ edit }) => (edit && (edit.gone || isNew) ? [edit.row.values] : [])));
     written(done);
 
@@ -71,7 +71,7 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
       const { row, gone } = change.edit!;
       const [now = null] = await readRows(view, [row.values]);
       if (!now && gone) {
-        written([change]); // somebody else was quicker
+        written([change]); // another client deleted the row first
       }
       return meet(view, row.key, now);
     }));

@@ -1,5 +1,5 @@
-// What is looked at, and the statements that read it: pages by key, never by OFFSET, so that the thousandth page is as
-// quick as the first and rows that come meanwhile shift nothing.
+// Defines a view of a table (filters, order, user and time) and builds the statements that read it. Paging uses keys
+// instead of OFFSET, so every page is equally fast and concurrent inserts do not shift the pages.
 import type { DataType, OrderKey, Row } from '@kalamdb/client';
 import { fullName, quoteName, quoteText, type Table } from '../../data/catalog.js';
 import { isNumber, toText } from '../../data/values.js';
@@ -19,18 +19,18 @@ export interface Filter {
 export interface View {
   table: Table;
   filters: readonly Filter[];
-  /** Else by key. */
+  /** The sort column. By default, rows are sorted by their key. */
   by?: string;
   down: boolean;
-  /** Whose rows, when not our own. */
+  /** The user whose rows are shown, if that is not the current user. */
   asUser?: string;
-  /** The rows as they were at this moment, in ISO 8601: they are neither followed nor written. */
+  /** The time at which the rows are read, in ISO 8601. If it is set, the view is read-only and does not update live. */
   asOf?: string;
 }
 
 /**
- * As it is written in a statement. Numbers of any size stay the digits that they are. Those of a FLOAT are quoted: as a
- * number 0.1 is a DOUBLE, which no FLOAT equals.
+ * Formats a value as an SQL literal. Numbers of any size keep their exact digits. FLOAT values are quoted, because an
+ * unquoted 0.1 is a DOUBLE, which does not equal the FLOAT 0.1.
  */
 export function literal(text: string | null, type?: DataType): string {
   if (text === null) {
@@ -39,13 +39,13 @@ export function literal(text: string | null, type?: DataType): string {
   return type && type !== 'Float' && isNumber(type) && /^-?\d+(\.\d+)?$/.test(text) ? text : quoteText(text);
 }
 
-/** The columns that a row is known by. Without a primary key its version has to do. */
+/** Returns the columns that identify a row: the primary key, or `_seq` if the table has none. */
 export function keysOf({ columns }: Table): string[] {
   const keys = columns.filter(({ key }) => key).map(({ name }) => name);
   return keys.length > 0 ? keys : ['_seq'];
 }
 
-/** Views, and what the server itself keeps, have no versions: nothing can be followed or written there. */
+/** Returns false for views and system tables, which have no row versions and so support no live updates or edits. */
 export const hasVersions = ({ kind }: Table) => /^(user|shared|stream)$/.test(kind);
 
 const typeOf = ({ columns }: Table, name: string) =>
@@ -73,22 +73,22 @@ const where = (parts: string[]) => (parts.length > 0 ? ` WHERE ${parts.join(' AN
 export const as = (user: string | undefined, sql: string) =>
   user === undefined ? sql : `EXECUTE AS USER ${literal(user)} (${sql})`;
 
-/** A SELECT for the user and the moment of a view. */
+/** Adds the view's AS OF clause and EXECUTE AS USER wrapper to a SELECT. */
 const inView = ({ asUser, asOf }: View, sql: string) =>
   as(asUser, asOf ? `${sql} AS OF TIMESTAMP ${quoteText(asOf)}` : sql);
 
-/** Everything that is looked at: to be followed, or counted. */
+/** Returns a SELECT of all rows that match the view, for a subscription or a count. */
 export const allSql = (view: View, what = '*') => inView(view,
   `SELECT ${what} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
 
-/** How the rows are sorted: what is missing comes last, whichever way the others go. */
+/** Returns the sort keys of a view. NULLs come last in both directions. */
 export function orderOf({ table, by, down }: View): OrderKey[] {
   const keys = hasVersions(table) ? keysOf(table) : [];
   const names = by === undefined || by === keys[0] ? keys : [by, ...keys.filter((key) => key !== by)];
   return names.map((column) => ({ column, desc: down, nulls_first: false }));
 }
 
-/** Where the next page begins. Rows without a value in the column that sorts are read after all others. */
+/** The position at which the next page starts. Rows with NULL in the sort column are read last, with `nulls` set. */
 export interface Cursor {
   nulls: boolean;
   last?: Row;
@@ -123,10 +123,10 @@ const valueOf = (table: Table, row: Row, name: string) => {
   return literal(toText(row[name], type), type);
 };
 
-/** Tells one row from the others. */
+/** Returns a WHERE condition that matches exactly this row. */
 export const isRow = (table: Table, row: Row, names = keysOf(table)) =>
   names.map((name) => `${quoteName(name)} = ${valueOf(table, row, name)}`).join(' AND ');
 
-/** One row as it is now. */
+/** Returns a SELECT of the current version of one row. */
 export const rowSql = ({ table, asUser }: View, row: Row) =>
   as(asUser, `SELECT * FROM ${fullName(table)} WHERE ${isRow(table, row)}`);

@@ -1,4 +1,4 @@
-// One job: what it was asked, how it went, and what the log said meanwhile.
+// The detail panel of a job: its parameters, its status and its log entries.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
@@ -22,7 +22,7 @@ interface Line {
   message: string;
 }
 
-/** What the server's log says of it, and the way to all that happened meanwhile. */
+/** Shows the server log entries that mention the job, and links to the full log for the time that it ran. */
 function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: Job }) {
   const lines = useSql<Line>(
     `SELECT timestamp, level, message FROM system.server_logs WHERE strpos(message, $1) > 0
@@ -46,7 +46,7 @@ function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: 
   );
 }
 
-/** What it was asked, as people say it; the rest is said already, or of no use. */
+/** Returns the job parameters that are worth showing, keyed by their labels. */
 function askedOf({ parameters }: Job): Record<string, ComponentChildren> {
   const { table_id: table, user_id: user, namespace, path, storage } = (parameters ?? {}) as Record<string, string>;
   return {

@@ -1,4 +1,4 @@
-// What the server does in the background: what runs, then what waits, then what has ended.
+// The Jobs page. It lists background jobs: running jobs first, then waiting ones, then finished ones.
 import { useState } from 'preact/hooks';
 import { useCommands } from '../../app/commands.js';
 import { href, route } from '../../app/route.js';
@@ -16,7 +16,7 @@ import { Filter, Table } from '../../parts/Table.js';
 import { Ago, Until, useNow } from '../../parts/Time.js';
 import { Detail } from './Detail.js';
 
-const JOBS_MAX = 1000; // the server keeps no more that have ended
+const JOBS_MAX = 1000; // the server retains at most this many finished jobs
 
 type Shown = 'all' | 'active' | 'failed';
 const shows: Record<Shown, (job: Job) => boolean> = {
@@ -44,7 +44,7 @@ function State({ job }: { job: Job }) {
     : <span class={isActive(job) ? undefined : 'quiet'}>{job.status}</span>;
 }
 
-/** `#/jobs?new=backup` opens its form. */
+/** Returns the task that a URL such as `#/jobs?new=backup` names, so that its form can be opened. */
 const tasksIn = (name: string | null): Task | undefined => (name !== null && name in tasks ? name as Task : undefined);
 
 export default function Jobs() {

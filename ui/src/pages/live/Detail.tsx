@@ -1,4 +1,4 @@
-// One live query, and everybody who listens to it.
+// The detail panel of a live query or user, with the list of subscriptions.
 import { useState } from 'preact/hooks';
 import { openSql } from '../../app/openSql.js';
 import { href } from '../../app/route.js';
@@ -12,11 +12,11 @@ import { Ago } from '../../parts/Time.js';
 import type { By, Group, Subscription } from './groups.js';
 
 const SHOWN = 100;
-const KILLED_MAX = 500; // in one request
+const KILLED_MAX = 500; // maximum number of KILL statements per request
 
 const states: Record<string, string> = { active: 'follows', loading: 'loads its rows', catching_up: 'catches up' };
 
-/** Program and address of the login that it came by; a password or the local root token is none. */
+/** Shows the client and address of a subscription's session. A password or the local root token has no session. */
 const With = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
   <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>{agent ? programOf(agent) : address}</span>
 );

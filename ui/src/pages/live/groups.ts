@@ -1,4 +1,4 @@
-// Subscriptions, put together by what they ask or by who asks.
+// Groups subscriptions by query or by user.
 import { useRef } from 'preact/hooks';
 
 export interface Subscription {
@@ -8,40 +8,40 @@ export interface Subscription {
   query: string;
   options: Record<string, unknown> | null;
   status: string;
-  /** `rows`: each change is looked at by itself; `result`: the query runs again. */
+  /** `rows` if each change is evaluated individually, or `result` if the whole query runs again. */
   kind: string;
   client_addr: string | null;
   user_agent: string | null;
   changes: string;
   created_at: Date;
   last_update: Date;
-  /** Sent at its beginning. */
+  /** Number of rows sent as the initial result. */
   rows: string;
-  /** What it took of the server's query threads, in microseconds. */
+  /** Time spent in the server's query threads, in microseconds. */
   run_us: string;
-  /** What its connection has yet to read, of all its subscriptions. */
+  /** Number of bytes that the connection has not read yet, summed over all its subscriptions. */
   queued_bytes: string;
-  /** Changes since the look before, a second. */
+  /** Changes per second since the previous poll. */
   pace: number;
 }
 
 export type By = 'query' | 'user' | 'each';
 
 export interface Group {
-  /** Short, for its address. */
+  /** Short identifier of the group, used in its URL. */
   key: string;
   title: string;
   members: Subscription[];
   pace: number;
   changes: number;
   rows: number;
-  /** Milliseconds. */
+  /** Total time spent in the server's query threads, in milliseconds. */
   ran: number;
   queued: number;
   last: Date;
 }
 
-/** A few letters that stand for a text. */
+/** Returns a short hash of a string. */
 function shortOf(text: string): string {
   let hash = 5381n;
   for (let i = 0; i < text.length; i++) {
@@ -56,7 +56,7 @@ const keys: Record<By, (one: Subscription) => string> = {
   each: (one) => one.live_id,
 };
 
-/** The liveliest first. */
+/** Groups the subscriptions, and sorts the groups by their rate of changes, highest first. */
 export function group(all: readonly Subscription[], by: By): Group[] {
   const sum = (members: readonly Subscription[], of: (one: Subscription) => unknown) =>
     members.reduce((n, one) => n + Number(of(one)), 0);
@@ -85,7 +85,7 @@ export function group(all: readonly Subscription[], by: By): Group[] {
   })).sort((a, b) => b.pace - a.pace || b.members.length - a.members.length || (a.title < b.title ? -1 : 1));
 }
 
-/** How many changes each has had since the look before. */
+/** Returns a function that adds to each subscription its rate of changes since the previous call. */
 export function usePace(): (rows: Omit<Subscription, 'pace'>[]) => Subscription[] {
   const before = useRef({ at: 0, changes: new Map<string, number>() });
   return (rows) => {
@@ -99,7 +99,7 @@ export function usePace(): (rows: Omit<Subscription, 'pace'>[]) => Subscription[
   };
 }
 
-/** Keeps the order of rows while the pointer is among them: nothing moves under it. */
+/** Freezes the order of rows while the pointer is over the list, so that rows do not move under it. */
 export function useCalm<T extends { key: string }>(): {
   order: (rows: T[]) => T[];
   hold: { onPointerEnter: () => void; onPointerLeave: () => void };

@@ -1,4 +1,4 @@
-// Who listens to what.
+// The Live queries page, which lists the active subscriptions.
 import { useMemo, useState } from 'preact/hooks';
 import { go, href, route } from '../../app/route.js';
 import { client } from '../../app/server.js';
@@ -16,7 +16,7 @@ import { Detail } from './Detail.js';
 import { group, useCalm, usePace, type By, type Group } from './groups.js';
 
 const FIGURES = ['live_clients', 'live_messages_delivered', 'live_event_us_p99', 'live_stalled_clients'];
-/** A subscription whose client came with a password, or the local root token, has no session. */
+/** Uses an outer join, because a client that authenticated with a password or the local root token has no session. */
 const LISTED = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
     l.rows, l.run_us, l.queued_bytes, l.created_at, l.last_update, s.client_addr, s.user_agent
   FROM system.live AS l LEFT JOIN system.sessions AS s ON s.session_id = l.session_id`;
@@ -24,7 +24,7 @@ const EXAMPLE = `client.live('SELECT * FROM chat.messages',
   (rows) => console.log(rows));`;
 const SHOWN = 500;
 
-/** What all of them together do. */
+/** Shows totals and rates for all subscriptions. */
 function Sum({ samples, subscriptions }: { samples: Sample[]; subscriptions: number }) {
   const last = samples.at(-1)!;
   const late = worst(levels(samples, 'live_event_us_p99'));

@@ -1,4 +1,4 @@
-// Figures over time. All charts of a page have one time axis: what is pointed at or zoomed in one is so in the others.
+// A time series chart. All charts on the page share one time axis, so hovering and zooming apply to all of them.
 import { signal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 import uPlot from 'uplot';
@@ -10,7 +10,7 @@ import { moment } from '../../data/words.js';
 export interface Line {
   title: string;
   points: readonly Point[];
-  /** Its colour means trouble. */
+  /** If true, the series counts failures and is drawn in the error color. */
   bad?: boolean;
 }
 
@@ -18,15 +18,15 @@ interface ChartProps {
   title: string;
   lines: readonly Line[];
   show: (value: number) => string;
-  /** What the highest line stands for at least: a processor at 1 % looks idle. */
+  /** Lowest maximum of the y axis, so that a low value such as 1% CPU usage does not fill the chart. */
   least?: number;
-  /** Only these moments, wherever the server's figures begin. */
+  /** True while zoomed in. The time axis then covers exactly the given points, with no minimum span. */
   part?: boolean;
-  /** Told the moments between which somebody has dragged. */
+  /** Called with the time range that the user selected by dragging. */
   zoom: (from: Date, to: Date) => void;
 }
 
-/** Which moment the pointer is at, counted from the first. */
+/** Index of the sample under the cursor, shared by all charts. */
 const pointed = signal<number | undefined>();
 
 const HEIGHT = 132;
@@ -35,7 +35,7 @@ const DRAGGED_PX = 4;
 const COLOURS = ['--ink', '--second', '--third', '--fourth', '--quiet'];
 const colourOf = (line: Line, i: number) => (line.bad ? '--bad' : COLOURS[i % COLOURS.length]!);
 
-/** What a colour of the page is in the theme that it has now. */
+/** Resolves a CSS color variable to its value in the current theme. */
 function resolve(element: HTMLElement, name: string): string {
   const probe = element.appendChild(document.createElement('i'));
   probe.style.color = `var(${name})`;
@@ -44,7 +44,7 @@ function resolve(element: HTMLElement, name: string): string {
   return color;
 }
 
-/** One that means trouble is drawn when there is some: a red line along the bottom would only worry. */
+/** Returns false for a failure series that is all zero, because a red line along the axis would look like a problem. */
 const isDrawn = ({ bad, points }: Line) => !bad || points.some(({ value }) => value);
 
 const dataOf = (lines: readonly Line[]): uPlot.AlignedData => [
@@ -52,7 +52,8 @@ const dataOf = (lines: readonly Line[]): uPlot.AlignedData => [
   ...lines.filter(isDrawn).map(({ points }) => points.map(({ value }) => value)),
 ];
 
-const LABEL_SHARE = 0.05; // of the width: nearer to an end, the label of a moment is cut off or meets another one
+// Time labels within this fraction of the width from either end are hidden, because they would be clipped or overlap.
+const LABEL_SHARE = 0.05;
 
 function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps, beginning: () => number): uPlot {
   const colour = (name: string) => resolve(element, name);
@@ -86,7 +87,7 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
       setCursor: [({ cursor: { idx } }) => (pointed.value = idx ?? undefined)],
       setSelect: [(plot) => {
         const { left, width } = plot.select;
-        if (width > DRAGGED_PX && plot.cursor.event) { // once, not for each chart that follows
+        if (width > DRAGGED_PX && plot.cursor.event) { // only the dragged chart, not the synced ones
           const at = (px: number) => new Date(plot.posToVal(px, 'x') * 1000);
           zoom(at(left), at(left + width));
         }
@@ -96,7 +97,7 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
   }, dataOf(lines), element);
 }
 
-/** Goes from moment to moment by key, in all charts at once. */
+/** Moves the cursor of all charts between samples with the arrow, Home and End keys. */
 function move(event: KeyboardEvent, plot: uPlot, last: number): void {
   const now = pointed.value ?? last;
   const to = { ArrowLeft: now - 1, ArrowRight: now + 1, Home: 0, End: last }[event.key];
@@ -107,7 +108,7 @@ function move(event: KeyboardEvent, plot: uPlot, last: number): void {
   }
 }
 
-/** The values at the moment that is pointed at, else the latest. */
+/** Shows the legend with the values at the cursor, or the latest values if there is no cursor. */
 function Values({ title, lines, show }: ChartProps) {
   const at = pointed.value ?? lines[0]!.points.length - 1;
   return (

@@ -1,4 +1,4 @@
-// How it went in the last hour, in charts.
+// The Metrics page, which charts the last hour.
 import { useMemo, useRef, useState } from 'preact/hooks';
 import { useKeys } from '../../app/keys.js';
 import { href } from '../../app/route.js';
@@ -15,9 +15,9 @@ interface ChartOf {
   title: string;
   show: (value: number) => string;
   least?: number;
-  /** Figures by what they are called; those that only grow are shown as so many a second. */
+  /** Maps series labels to metric names. Counters are shown as per-second rates. */
   lines: Record<string, string>;
-  /** Left out while there is nothing in it. */
+  /** If true, the chart is hidden while all its values are zero or missing. */
   optional?: boolean;
 }
 
@@ -78,12 +78,12 @@ const isBad = (figure: string) => /5xx|stalled|slow/.test(figure);
 function linesOf(samples: readonly Sample[], { lines, show }: ChartOf): Line[] {
   const of = (figure: string): Point[] => grows(figure) ? rates(samples, figure) : levels(samples, figure).slice(1);
   return Object.entries(lines).map(([title, figure]) => ({ title, points: of(figure), bad: isBad(figure) }))
-    .filter((line) => show !== bytes || isThere([line])); // parts of memory that nothing uses
+    .filter((line) => show !== bytes || isThere([line])); // hides size series that are always zero
 }
 const isThere = (lines: Line[]) => lines.some(({ points }) => points.some(({ value }) => value));
 
 const MINUTE_MS = 60_000;
-const PART_MIN_MS = 20_000; // three samples and what is before them
+const PART_MIN_MS = 20_000; // three samples plus the preceding one, for rates
 const clock = (at: Date) => moment(at).text.slice(11);
 const spans = { 5: '5 minutes', 15: '15 minutes', 60: 'Hour' };
 

@@ -1,4 +1,4 @@
-// The newest requests that failed, with the server's reason.
+// Lists the most recent failed requests with their error messages.
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { States } from '../../parts/States.js';

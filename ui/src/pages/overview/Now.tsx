@@ -1,4 +1,4 @@
-// What runs at this moment: jobs, and statements that take longer than a moment. Then what has failed since yesterday.
+// Lists running jobs, long-running statements, and the jobs that failed in the last day.
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { doingOf, slowRunning, titleOf, type Job, type Running as Statement } from '../../data/work.js';

@@ -1,9 +1,9 @@
-// The problems of the server, each with an advice and a link to its page.
+// Lists the server's problems, each with advice and a link to the related page.
 import type { Problem } from '../../data/problems.js';
 import { Icon } from '../../parts/Icon.js';
 import { Since } from '../../parts/Time.js';
 
-/** Names of the links, by the first part of the page's address. */
+/** Link labels, keyed by the first segment of the target route. */
 const ways: Record<string, string> = {
   topics: 'Open the topic', jobs: 'Open the job', backups: 'Open backups', storage: 'Open storage',
   logs: 'Open the log', live: 'Open live queries',

@@ -1,4 +1,4 @@
-// The statements that took longest, of the newest requests.
+// Lists the slowest statements among the recent requests.
 import { useSql } from '../../data/load.js';
 import { openPlan, slowest, type SlowRun } from '../../data/slow.js';
 import { count, duration } from '../../data/words.js';

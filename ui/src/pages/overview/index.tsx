@@ -1,4 +1,4 @@
-// Is it well? What is wrong and what to do, the last hour in figures, and what failed, was slow or runs.
+// The Overview page: current problems, the metrics of the last hour, and failed, slow and running work.
 import { openSql } from '../../app/openSql.js';
 import { away } from '../../app/server.js';
 import { FIRST } from '../../data/first.js';
@@ -27,7 +27,7 @@ interface Figure {
   title: string;
   points: Point[];
   show: (value: number) => string;
-  /** Mean of the last minute; else what it is now. */
+  /** If true, shows the mean of the last minute instead of the latest value. */
   mean?: boolean;
   note: string;
 }
@@ -97,7 +97,7 @@ function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
   );
 }
 
-/** What to do with a new server. */
+/** Shows the starter script on a server that has no tables. */
 function First() {
   return (
     <section class="first">

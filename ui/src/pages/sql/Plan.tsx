@@ -1,6 +1,6 @@
-// A plan as the server writes it. What finds rows quickly is green, what reads or sorts them all is warm.
+// Shows the server's EXPLAIN output. Index lookups are highlighted as fast, and full scans and sorts as slow.
 const told = /(index [^\s:,;]+|primary key|rows by _seq|\bsorted\b|archived files read|gave up|read whole)/i;
-// These name ways that did not bring the rows.
+// Matches lines about access paths that were rejected or abandoned, which are not highlighted.
 const isPassedBy = (line: string) => /^\s*(Not taken|Given up|Or,)/.test(line);
 const isQuick = (part: string) => /^(index|primary)/i.test(part);
 

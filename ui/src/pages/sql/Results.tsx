@@ -1,4 +1,5 @@
-// What came of the statements: rows, a message or an error for each; or the rows of a live query, or what it has told.
+// The result pane of the SQL editor. It shows the rows, message or error of each statement, or the rows or events of a
+// live query.
 import type { FileRef, LiveEvent } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { base } from '../../app/server.js';
@@ -25,7 +26,7 @@ function Export(result: Exported) {
   return <Menu title="Export" icon="out" items={items} />;
 }
 
-/** Files of a query's first table are links. */
+/** Returns a function that builds download URLs for FILE values, assuming they belong to the query's first table. */
 function addressOf(sql: string): ((file: FileRef) => string) | undefined {
   const name = tableOf(sql)?.toLowerCase();
   const table = tables.value?.find((one) => fullName(one).toLowerCase() === name);
@@ -97,7 +98,7 @@ function describe(event: LiveEvent): [string, string] {
   return [names[event.type], 'rows' in event ? counted(event.rows.length, 'row') : ''];
 }
 
-/** The newest first. */
+/** Lists the events of a live query, newest first. */
 function Events({ events }: { events: readonly studio.Told[] }) {
   return (
     <ol class="events" tabIndex={0} aria-label="Events">

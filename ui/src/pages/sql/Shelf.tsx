@@ -1,4 +1,4 @@
-// Queries to take up again: those that were saved, and those that were run.
+// Dialogs for opening saved and recent queries, and for saving a query.
 import { useEffect, useState } from 'preact/hooks';
 import { forget, loadSaved, save, saved } from '../../data/saved.js';
 import { Button, Field } from '../../parts/controls.js';

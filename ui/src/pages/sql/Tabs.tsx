@@ -1,4 +1,4 @@
-// The queries that are open. A double click renames one, the middle button closes it.
+// The tab bar of the SQL editor. A double-click renames a tab, and a middle-click closes it.
 import { useState } from 'preact/hooks';
 import { Button } from '../../parts/controls.js';
 import * as studio from './studio.js';

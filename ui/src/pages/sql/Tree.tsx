@@ -1,5 +1,5 @@
-// Namespaces, tables, columns. A table opens to its columns, and shows its rows while nothing is typed; a column goes
-// into the editor.
+// The schema tree next to the SQL editor. Clicking a table expands its columns, and also shows its rows if the editor
+// is empty. Clicking a column inserts its name into the editor.
 import { useState } from 'preact/hooks';
 import { fullName, quoteName, tables, type Table } from '../../data/catalog.js';
 import { typeName } from '../../data/values.js';
@@ -9,9 +9,9 @@ import { Bars } from '../../parts/States.js';
 import { current } from './studio.js';
 
 interface TreeProps {
-  /** Writes into the editor. */
+  /** Inserts text into the editor at the cursor. */
   insert: (text: string) => void;
-  /** Shows what a table has. */
+  /** Runs a query that shows the first rows of a table. */
   look: (table: Table) => void;
 }
 

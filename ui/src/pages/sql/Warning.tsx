@@ -1,4 +1,5 @@
-// Before a script changes or removes what is there: how much of it. Before UPDATE and DELETE once a tab.
+// The confirmation dialog for destructive statements, which shows how many rows each one affects. UPDATE and DELETE
+// need confirmation only once per tab.
 import { client } from '../../app/server.js';
 import { useLoad } from '../../data/load.js';
 import { counted } from '../../data/words.js';
@@ -6,7 +7,7 @@ import { Button } from '../../parts/controls.js';
 import { Dialog } from '../../parts/Dialog.js';
 import { changesRows, counting, group, isDestructive, isTried, type Statement } from './statements.js';
 
-/** Those that ask for a look first. */
+/** Returns the statements that need confirmation: destructive ones, except in a transaction that is rolled back. */
 export const dangers = (statements: Statement[]) =>
   group(statements).flatMap((together) => (isTried(together) ? [] : together.filter(isDestructive)));
 

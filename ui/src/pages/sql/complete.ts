@@ -1,5 +1,5 @@
-// What the editor proposes besides keywords and what stands behind a dot: tables by their own names, columns of those
-// that the statement names, functions.
+// Completions for table names, functions, and the columns of the tables in the current statement. CodeMirror itself
+// completes keywords and the names that follow a dot.
 import { ifNotIn, type Completion, type CompletionSource } from '@codemirror/autocomplete';
 import { fullName, isSystem, quoteName, type Table } from '../../data/catalog.js';
 import { functions, own } from '../../data/functions.js';

@@ -1,5 +1,5 @@
-// The editor: CodeMirror in a shadow root, where its styles need no exception from the page's policy. Colours come from
-// the tokens, which reach into the shadow.
+// The SQL editor. CodeMirror runs in a shadow root, where its styles need no exception from the Content Security
+// Policy. Colors come from the design tokens, which the shadow root inherits.
 import {
   acceptCompletion, autocompletion, closeBrackets, closeCompletion, completionKeymap, selectedCompletion,
 } from '@codemirror/autocomplete';
@@ -19,7 +19,7 @@ import { typeName } from '../../data/values.js';
 import { proposals } from './complete.js';
 import { split, statementAt, type Statement } from './statements.js';
 
-// Those that begin or divide a statement. PostgreSQL has many more, which are names of columns more often than not.
+// Only keywords that start a statement or clause. PostgreSQL has many more, but most of them are common column names.
 const keywords = 'add all alter analyze and any as asc backup begin between by case change changes check column ' +
   'comment commit conflict constraint consume copy create cross current_date current_timestamp current_user default ' +
   'delete desc describe distinct do drop else end erase except execute exists explain export false fetch ' +
@@ -32,7 +32,7 @@ const keywords = 'add all alter analyze and any as asc backup begin between by c
 const otherTypes = 'bytea char integer interval jsonb numeric real timestamptz varchar vector';
 const types = `${columnTypes.join(' ').toLowerCase().replace(/\(.*?\)/g, '')} ${otherTypes}`;
 
-// The library's own PostgreSQL would bring its list of keywords into the bundle.
+// Defines a custom dialect, because CodeMirror's PostgreSQL dialect would add its keyword list to the bundle.
 const dialect = SQLDialect.define({
   charSetCasts: true, doubleDollarQuotedStrings: true, operatorChars: '+-*/<>=~!@#%^&|`?', specialVar: '',
   keywords, types,
@@ -84,7 +84,7 @@ const statementsOf = StateField.define<Statement[]>({
 const now = Decoration.line({ class: 'cm-now' });
 const param = Decoration.mark({ class: 'cm-param' });
 
-/** Marks the statement that Ctrl+Enter runs, where there are several; and `$1`. */
+/** Decorates parameters such as `$1` and, if there are several statements, the one that Ctrl+Enter would run. */
 function marks(view: EditorView): DecorationSet {
   const { doc, selection } = view.state;
   const builder = new RangeSetBuilder<Decoration>();
@@ -113,7 +113,7 @@ const marking = ViewPlugin.define((view) => ({
   },
 }), { decorations: ({ shown }) => shown });
 
-/** For completion: columns behind their table's name or alias. */
+/** Builds the schema that CodeMirror uses to complete columns after a table name or alias. */
 function namespaceOf(tables: readonly Table[]): SQLNamespace {
   const found: Record<string, Record<string, SQLNamespace>> = {};
   for (const table of tables) {
@@ -127,8 +127,8 @@ function namespaceOf(tables: readonly Table[]): SQLNamespace {
 }
 
 /**
- * Where text is typed over, browsers keep its look in a `style` attribute, which the page's policy refuses. So it is
- * put in here, by way of the same handlers.
+ * Handles typing over a selection. The browser would preserve the old formatting in a `style` attribute, which violates
+ * the Content Security Policy. This handler inserts the text itself, through the usual input handlers.
  */
 const typingOver = EditorView.domEventHandlers({
   beforeinput(event, view) {
@@ -151,7 +151,7 @@ const language = (tables: readonly Table[]) => [
   dialect.language.data.of({ autocomplete: proposals(tables) }),
 ];
 
-/** A word that is written in full is not waiting for a proposal: Enter ends the line. */
+/** Closes the completion list if the selected word is already typed in full, so that Enter inserts a line break. */
 function endWord(view: EditorView): boolean {
   const label = selectedCompletion(view.state)?.label;
   const { head } = view.state.selection.main;
@@ -166,21 +166,21 @@ const wordAfter = (doc: Text, from: number) =>
 
 export interface EditorEvents {
   change: (text: string) => void;
-  /** Keys, by CodeMirror's names. */
+  /** Key handlers, keyed by CodeMirror's key names. */
   keys: Record<string, () => void>;
 }
 
 export interface Editor {
   readonly text: string;
-  /** What is selected, else the statement at the cursor; and where it begins. */
+  /** Returns the selected text, or else the statement at the cursor, with its start offset. */
   chosen(): { sql: string; from: number } | undefined;
-  /** Shows the text of a tab, with the cursor and what can be undone as they were left there. */
+  /** Shows the text of a tab, and restores that tab's cursor and undo history. */
   open(id: string, text: string): void;
-  /** In the place of all that is there; it can be undone. */
+  /** Replaces the whole text, as one undoable step. */
   replace(text: string): void;
   insert(text: string): void;
   setTables(tables: readonly Table[]): void;
-  /** Underlines what stands at `place`. */
+  /** Shows an error by underlining the word at offset `position`. */
   complain(place: number, message: string): void;
   focus(): void;
   destroy(): void;

@@ -1,4 +1,4 @@
-// A result as a file.
+// Exports a query result as a file.
 import type { Cell, Column } from '@kalamdb/client';
 import { quoteName, quoteText } from '../../data/catalog.js';
 import { saved } from '../../data/saved.js';
@@ -9,13 +9,13 @@ export interface Exported {
   columns: readonly Column[];
   rows: number;
   cell: (row: number, column: number) => Cell;
-  /** What it is the result of. */
+  /** The statement that produced the result. */
   sql: string;
 }
 
 type Writer = (result: Exported) => string;
 
-/** The first table that a query reads. */
+/** Returns the name of the first table in a query's FROM clause. */
 export const tableOf = (sql: string) => /\bFROM\s+([\w."]+)/i.exec(sql)?.[1];
 
 const textsOf = ({ columns, rows, cell }: Exported) => Array.from({ length: rows }, (_, row) =>
@@ -25,7 +25,9 @@ const csv: Writer = (result) => toCsv([result.columns.map(({ name }) => name), .
 const sheet: Writer = (result) =>
   toCsv([result.columns.map(({ name }) => name), ...textsOf(result)].map((texts) => texts.map(unformula)));
 
-/** Large numbers stay text, as the server sends them; JSON stays as it is written. */
+/**
+ * Writes the rows as JSON. Large numbers remain strings, as the server sends them, and JSON values are copied as is.
+ */
 const json: Writer = ({ columns, rows, cell }) => {
   const part = (value: Cell, type: Column['data_type']) => (type === 'Json' && value !== null ? String(value)
     : JSON.stringify(/^(Timestamp|DateTime|Date|Time)$/.test(String(type)) ? toText(value, type) : value));
@@ -61,7 +63,7 @@ export const formats = {
   INSERT: { write: insert, end: 'sql', type: 'application/sql' },
 } as const;
 
-/** It is called as the saved query that it comes from, else as its table. */
+/** Downloads a result. The file is named after the saved query, or else after the query's table or tab. */
 export function download(format: keyof typeof formats, result: Exported, query: string): void {
   const { write, end, type } = formats[format];
   const isSaved = saved.value.some(({ name }) => name === query);

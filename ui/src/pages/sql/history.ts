@@ -1,4 +1,5 @@
-// What was run: the last 500 statements, in this browser. What may hold a password is not kept, nor are plans.
+// The query history: the last 500 statements, stored in the browser. EXPLAIN statements and statements that may contain
+// a secret are not recorded.
 import { stored } from '../../app/settings.js';
 
 export interface Past {

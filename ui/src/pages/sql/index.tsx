@@ -1,4 +1,4 @@
-// The SQL studio: tables at the side, an editor, and what came of it.
+// The SQL page: the schema tree, the editor and the result pane.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { useCommands } from '../../app/commands.js';
 import { useKeys } from '../../app/keys.js';
@@ -21,10 +21,10 @@ import { Tabs } from './Tabs.js';
 import { Tree } from './Tree.js';
 import { dangers, Warning } from './Warning.js';
 
-/** Tabs whose author has seen what his statements touch. */
+/** IDs of the tabs in which the user has already confirmed an UPDATE or DELETE. */
 const warned = new Set<string>();
 
-/** Fields for `$1`, `$2` and so on. */
+/** Renders an input field for each parameter (`$1`, `$2` and so on). */
 function Params({ count, run }: { count: number; run: () => void }) {
   const { params } = studio.current.value;
   const set = (at: number, value: string) => studio.change({
@@ -41,7 +41,7 @@ function Params({ count, run }: { count: number; run: () => void }) {
   ));
 }
 
-/** What there is to do on a server without tables. */
+/** Shows the starter script on a server that has no tables. */
 function First() {
   return (
     <section class="results">
@@ -59,7 +59,7 @@ function First() {
 export default function Studio() {
   const host = useRef<HTMLDivElement>(null);
   const editor = useRef<Editor>(undefined);
-  /** Which of those that were run before stands in the editor, and what stood there first. */
+  /** Index of the history entry that is in the editor (-1 for none), and the text that it replaced. */
   const past = useRef({ at: -1, draft: '' });
   const [asked, setAsked] = useState<{ statements: Statement[]; run: () => void }>();
   const [dialog, setDialog] = useState<'shelf' | 'save'>();
@@ -69,7 +69,7 @@ export default function Studio() {
   const params = Math.max(0, ...statements.map((statement) => statement.params));
   const isNew = tables.value?.every(isSystem) && !isUser() && outcomes.length === 0 && !live && !running;
 
-  /** A SUBSCRIBE at the end goes live. */
+  /** Runs the statements, and underlines an error in the editor. A final SUBSCRIBE starts a live query. */
   async function execute(chosen: Statement[], offset: number): Promise<void> {
     const last = chosen.at(-1)!;
     const before = isSubscription(last) ? chosen.slice(0, -1) : chosen;
@@ -111,7 +111,7 @@ export default function Studio() {
   function setLive(on: boolean): void {
     const { outcomes, shown } = studio.result.value;
     const here = split(editor.current!.chosen()?.sql ?? '');
-    // The cursor may stand at the statement that wrote what is looked at.
+    // The cursor may be on a write statement, so fall back to the query whose result is shown.
     const statement = [...here.slice(0, 1), ...split(outcomes[shown]?.sql ?? '')].find(isQuery) ?? here[0];
     if (!on) {
       studio.stop();
@@ -119,7 +119,7 @@ export default function Studio() {
       studio.goLive(statement);
     }
   }
-  /** Through what was run before, as a shell does. */
+  /** Steps through the query history, like the arrow keys in a shell. */
   function recall(step: number): void {
     const { at, draft } = past.current;
     const to = Math.max(-1, Math.min(at + step, history.value.length - 1));
@@ -164,8 +164,8 @@ export default function Studio() {
     }
   }, [tab.id]);
   useEffect(() => {
-    const { text } = studio.current.peek(); // more may have been typed since `tab` was drawn
-    if (editor.current!.text !== text) { // it was written in another window
+    const { text } = studio.current.peek(); // `tab` may be stale if the user has typed since the render
+    if (editor.current!.text !== text) { // edited in another browser window
       editor.current!.open(tab.id, text);
     }
   }, [tab.text]);

@@ -1,4 +1,4 @@
-/** The server counts bytes of UTF-8 from 1 on, the editor units of UTF-16 from 0 on. */
+/** Converts a server position (1-based, in UTF-8 bytes) to an editor offset (0-based, in UTF-16 code units). */
 export function placeOfByte(text: string, position: number): number {
   let bytes = 1;
   let place = 0;

@@ -1,44 +1,46 @@
-// Running statements, one after the other, so that each has its own result and an error stops those behind it. From
-// BEGIN to COMMIT they are one request, since the server ends a transaction with its request.
+// Runs statements one at a time, so that each has its own result and an error skips the remaining ones. The statements
+// from BEGIN to COMMIT are sent as one request, because the server ends a transaction with its request.
 import type { Column, KalamError, QueryResult } from '@kalamdb/client';
 import { client } from '../../app/server.js';
 import { placeOfByte } from './place.js';
 import { group, isLimited, isQuery, placeOfLimit, type Statement } from './statements.js';
 
-/** Rows of a SELECT that has no LIMIT of its own. */
+/** Row limit for a SELECT without its own LIMIT. */
 export const ROWS_MAX = 10_000;
 
 export interface Outcome {
   sql: string;
   state: 'waiting' | 'running' | 'done' | 'failed' | 'stopped';
   columns?: Column[];
-  /** Places of these columns in the rows. */
+  /** Index of each displayed column within a row. */
   places?: number[];
   rows?: readonly unknown[][];
-  /** What the server says where there are no rows. */
+  /** The server's message for a statement that returns no rows. */
   message?: string;
   asUser?: string;
-  /** Milliseconds that the server took. */
+  /** Execution time on the server, in milliseconds. */
   took?: number;
-  /** There are more rows than these. */
+  /** True if the result was truncated to ROWS_MAX rows. */
   cut?: boolean;
   error?: KalamError;
-  /** Of the error, in the script. */
+  /** Offset of the error in the script. */
   place?: number;
 }
 
 export interface RunOptions {
   params: readonly string[];
-  /** Where the statements begin in the script. */
+  /** Offset in the script of the text that the statements were parsed from. */
   offset: number;
-  /** Adds a LIMIT where there is none. */
+  /** If true, adds a LIMIT to queries that have none. */
   limited: boolean;
   signal: AbortSignal;
-  /** Each time that something is known. */
+  /** Called whenever the state of a statement changes. */
   told: (outcomes: Outcome[]) => void;
 }
 
-/** `*` has the version and the mark of deletion of each row; they are shown when they are named. */
+/**
+ * Returns the columns to display. `SELECT *` includes `_seq` and `_deleted`, which are hidden unless `sql` names them.
+ */
 export function shownColumns(columns: readonly Column[], sql: string): Column[] {
   const isAsked = (name: string) => !/^(_seq|_deleted)$/.test(name) || new RegExp(`\\b${name}\\b`, 'i').test(sql);
   return columns.filter((column) => isAsked(column.name));
@@ -85,9 +87,9 @@ export async function run(statements: Statement[], options: RunOptions): Promise
       const error = reason as KalamError;
       let place = error.position && offset + first!.from + placeOfByte(sql, error.position);
       const end = offset + first!.from + cut;
-      if (cut < written.length && place && place >= end + limit.length) { // in its AS OF
+      if (cut < written.length && place && place >= end + limit.length) { // the error is in the AS OF clause
         place -= limit.length;
-      } else if (limited && place && place > end) { // nobody has written that LIMIT
+      } else if (limited && place && place > end) { // the error is in the added LIMIT
         error.message = 'syntax error at the end of the statement';
         place = end;
       }

@@ -1,37 +1,37 @@
-// What a script consists of: where each statement begins and ends, and what kind it is. No parser: strings, comments
-// and parentheses are enough to know.
+// Splits an SQL script into statements and classifies them. This needs no parser, only a tokenizer that recognizes
+// strings, comments and parentheses.
 
 interface Word {
-  /** In capitals. */
+  /** The word in uppercase. */
   text: string;
-  /** Its place in the statement. */
+  /** Offset of the word within the statement. */
   at: number;
 }
 
 export interface Statement {
-  /** Places in the script; without the `;`. */
+  /** Start and end offsets in the script, excluding the semicolon. */
   from: number;
   to: number;
   sql: string;
-  /** Those outside of parentheses, strings and comments. */
+  /** The words outside parentheses, strings and comments. */
   words: Word[];
-  /** The highest of `$1`, `$2` and so on. */
+  /** The highest parameter number (`$1`, `$2` and so on) in the statement. */
   params: number;
 }
 
 const token = new RegExp([
-  /--[^\n\r]*/, // comments
-  /\/\*/, // only where one begins
-  /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // strings
+  /--[^\n\r]*/, // line comment
+  /\/\*/, // start of a block comment
+  /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // strings and quoted identifiers
   /'(?:[^']|'')*(?:'|$)/,
   /"(?:[^"]|"")*(?:"|$)/,
-  /(\$(?:[^\x00-@[-^`{-\x7f][^\x00-/:-@[-^`{-\x7f]*)?\$)[^]*?(?:\1|$)/u, // group 1: the ends of a $text$
-  /\$(\d+)/, // group 2
+  /(\$(?:[^\x00-@[-^`{-\x7f][^\x00-/:-@[-^`{-\x7f]*)?\$)[^]*?(?:\1|$)/u, // dollar-quoted string; group 1 is its tag
+  /\$(\d+)/, // group 2: a parameter number
   /([\p{L}_][\p{L}\p{N}_$]*)/u, // group 3: a word
   /[^]/,
 ].map(({ source }) => source).join('|'), 'gu');
 
-/** Comments may hold others: what follows the end of an inner one is not to be run. */
+/** Returns the offset just after the block comment that starts at `from`. Block comments can be nested. */
 function endOfComment(script: string, from: number): number {
   const marks = /\/\*|\*\//g;
   marks.lastIndex = from;
@@ -45,7 +45,7 @@ function endOfComment(script: string, from: number): number {
   return script.length;
 }
 
-/** Without comments and white space. */
+/** Yields the tokens of a script, skipping comments and whitespace. */
 function* tokensOf(script: string): Generator<RegExpExecArray> {
   const tokens = new RegExp(token);
   for (let found; (found = tokens.exec(script));) {
@@ -89,14 +89,14 @@ export function split(script: string): Statement[] {
   return found;
 }
 
-/** The one at this place, or the last before it. */
+/** Returns the statement at an offset, or the last one before it. */
 export function statementAt(statements: Statement[], place: number): Statement | undefined {
   return statements.findLast(({ from }) => from <= place) ?? statements[0];
 }
 
 const main = /^(SELECT|VALUES|TABLE|INSERT|UPDATE|DELETE|MERGE)$/;
 
-/** What it does: its first word, and of a WITH that of what follows. */
+/** Returns the statement's first keyword. For a WITH statement, returns the keyword of its main statement. */
 export function verb({ words }: Statement): string {
   const [first] = words;
   return (first?.text === 'WITH' ? words.find(({ text }) => main.test(text)) : first)?.text ?? '';
@@ -108,14 +108,14 @@ export const isQuery = (statement: Statement) => /^(SELECT|VALUES|TABLE)$/.test(
 
 export const isSubscription = (statement: Statement) => verb(statement) === 'SUBSCRIBE';
 
-/** Whether it changes rows, and has none to show. */
+/** Returns true if the statement modifies rows and returns none. */
 export const isWrite = (statement: Statement) =>
   /^(INSERT|UPDATE|DELETE|MERGE|TRUNCATE)$/.test(verb(statement)) && !has(statement, /^RETURNING$/);
 
-/** Whether it says how many rows it wants. */
+/** Returns true if the statement has its own row limit. */
 export const isLimited = (statement: Statement) => has(statement, /^(LIMIT|FETCH|OPTIONS)$/);
 
-/** The place in a query for a LIMIT: before its AS OF, else its end. */
+/** Returns the offset at which a LIMIT can be inserted into a query: before its AS OF clause, or else at its end. */
 export const placeOfLimit = ({ sql, words }: Statement) =>
   words.findLast(({ text, at }) => text === 'AS' && /^AS\s+OF\s*('|\$|TIMESTAMP\b)/i.test(sql.slice(at)))?.at ??
     sql.length;
@@ -124,7 +124,7 @@ export const changesCatalog = (statement: Statement) => /^(CREATE|ALTER|DROP)$/.
 
 export const changesRows = (statement: Statement) => /^(UPDATE|DELETE)$/.test(verb(statement));
 
-/** Whether it changes or removes rows or things that were there. */
+/** Returns true if the statement modifies or removes existing rows or objects. */
 export const isDestructive = (statement: Statement) =>
   changesRows(statement) || /^(DROP|TRUNCATE)$/.test(verb(statement)) ||
   (verb(statement) === 'ALTER' && has(statement, /^DROP$/));
@@ -134,7 +134,7 @@ const isBegin = ({ words: [first, second] }: Statement) =>
 const isEnd = ({ words: [first, second] }: Statement) =>
   /^(COMMIT|END|ROLLBACK|ABORT)$/.test(first?.text ?? '') && second?.text !== 'TO';
 
-/** Statements that have to go together: from BEGIN to its COMMIT or ROLLBACK. */
+/** Groups the statements that must be sent in one request: those from BEGIN through COMMIT or ROLLBACK. */
 export function group(statements: Statement[]): Statement[][] {
   const groups: Statement[][] = [];
   let open = false;
@@ -149,14 +149,14 @@ export function group(statements: Statement[]): Statement[][] {
   return groups;
 }
 
-/** Whether nothing of it will stay. */
+/** Returns true if a group of statements ends with a rollback. */
 export const isTried = (together: Statement[]) => /^(ROLLBACK|ABORT)$/.test(together.at(-1)!.words[0]?.text ?? '');
 
-/** A name in lower case, as a text of SQL: tables are found in any spelling. */
+/** Converts an identifier to a lowercase string literal, because table names are matched case-insensitively. */
 const literal = (name: string) =>
   `'${(name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name).toLowerCase().replaceAll("'", "''")}'`;
 
-/** About how many rows of everybody a DROP takes along. */
+/** Returns a query that estimates how many rows a DROP TABLE or DROP NAMESPACE deletes, across all users. */
 function countingDropped(sql: string): string | undefined {
   const name = '("(?:[^"]|"")+"|[^\\s,;."]+)';
   const exists = '(?:IF\\s+EXISTS\\s+)?';
@@ -167,7 +167,9 @@ function countingDropped(sql: string): string | undefined {
     : of ? `${rows} ${literal(of)} AND lower(table_name) = ${literal(table!)}` : undefined;
 }
 
-/** A SELECT of how many rows an UPDATE, DELETE, TRUNCATE or DROP will touch; none where it is not clear. */
+/**
+ * Returns a query that counts the rows an UPDATE, DELETE, TRUNCATE or DROP affects, or undefined if it is too complex.
+ */
 export function counting(statement: Statement): string | undefined {
   const { sql, words } = statement;
   const kind = verb(statement);
@@ -188,7 +190,7 @@ export function counting(statement: Statement): string | undefined {
   return countingDropped(sql) ?? (table && `SELECT count(*) FROM ${table}`);
 }
 
-/** `OPTIONS (last_rows = 20)` at the end of a live query is not for the SELECT. */
+/** Splits a trailing `OPTIONS (last_rows = 20)` from a live query, because it is not part of the SELECT. */
 export function takeOptions(sql: string): { sql: string; lastRows?: number } {
   const found = /\s+OPTIONS\s*\(\s*last_rows\s*=\s*(\d+)\s*\)\s*$/i.exec(sql);
   return found ? { sql: sql.slice(0, found.index), lastRows: Number(found[1]) } : { sql };

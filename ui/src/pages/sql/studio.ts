@@ -1,5 +1,5 @@
-// What the SQL page knows: its tabs, what each has typed, and what came of it. Texts are kept in the browser, results
-// until the page is left.
+// State of the SQL page: its tabs, with their text and results. The text is stored in the browser, and results are kept
+// only in memory.
 import { computed, signal } from '@preact/signals';
 import type { LiveEvent } from '@kalamdb/client';
 import { newId, stored } from '../../app/settings.js';
@@ -13,7 +13,7 @@ export interface Tab {
   id: string;
   name: string;
   text: string;
-  /** For `$1`, `$2` and so on. */
+  /** Values of the parameters `$1`, `$2` and so on. */
   params: string[];
 }
 
@@ -24,36 +24,36 @@ export interface Told {
 
 export interface LiveResult extends Followed {
   sql: string;
-  /** The latest of what it has told. */
+  /** The most recent events of the subscription. */
   events: readonly Told[];
 }
 
 export interface Result {
   outcomes: Outcome[];
-  /** Which of them is looked at. */
+  /** Index of the outcome that is displayed. */
   shown: number;
   running?: { stop: () => void; since: number };
   live?: LiveResult;
   following?: Following;
-  /** What has been written since, while the live result stays. */
+  /** Outcome of the last write statement that ran while the live result stayed on screen. */
   beside?: Outcome;
 }
 
 const newTab = (text = '', name = 'Query', params: string[] = []): Tab => ({ id: newId(), name, text, params });
 
 export const tabs = stored<Tab[]>('sql.tabs', [newTab()]);
-/** Another window may look at another one. */
+/** ID of the selected tab. It is stored per browser window, so that each window can show a different tab. */
 export const currentId = stored('sql.tab', '', sessionStorage);
 export const current = computed(() => tabs.value.find(({ id }) => id === currentId.value) ?? tabs.value[0]!);
 
-/** Whether a SELECT without LIMIT gets one. */
+/** If true, a LIMIT is added to each SELECT that has none. */
 export const limited = stored('sql.limited', true);
 
 const nothing: Result = { outcomes: [], shown: 0 };
 export const results = signal<Record<string, Result>>({});
 export const result = computed(() => results.value[current.value.id] ?? nothing);
 
-/** What comes after its tab was closed is dropped, as is what the tab had. */
+/** Updates the result of a tab. Results of closed tabs are discarded, including those that arrive after the close. */
 function setResult(id: string, change: Partial<Result>): void {
   results.value = Object.fromEntries(tabs.value.flatMap((tab) => {
     const old = results.value[tab.id];
@@ -66,7 +66,7 @@ export function change(changes: Partial<Tab>, id = current.value.id): void {
   tabs.value = tabs.value.map((tab) => (tab.id === id ? { ...tab, ...changes } : tab));
 }
 
-/** A tab that runs as soon as its text is in the editor. */
+/** ID of a tab that must run as soon as its text is in the editor. */
 let eager = '';
 export function isEager(id: string): boolean {
   const is = eager === id;
@@ -74,7 +74,7 @@ export function isEager(id: string): boolean {
   return is;
 }
 
-/** In the tab that is open, when nothing is typed there. */
+/** Opens a query in a new tab, which replaces the current tab if that one is empty. */
 export function open(text = '', name?: string, runs = false, params?: string[]): void {
   const tab = newTab(text, name, params);
   eager = runs ? tab.id : '';
@@ -94,7 +94,7 @@ export function close(id: string): void {
   }
 }
 
-/** Ends what runs; when nothing does, a live query. */
+/** Cancels the running statement. If none is running, stops the live query. */
 export function cancel(): void {
   const { running } = result.value;
   if (running) {
@@ -105,7 +105,7 @@ export function cancel(): void {
   }
 }
 
-/** Ends what runs, and a live query. */
+/** Cancels the running statement and stops the live query of a tab. */
 export function stop(id = current.value.id): void {
   const now = results.value[id];
   if (now?.running || now?.following) {
@@ -116,7 +116,10 @@ export function stop(id = current.value.id): void {
 }
 export const stopAll = () => tabs.value.forEach(({ id }) => stop(id));
 
-/** What only writes leaves a live result where it is, to be watched. */
+/**
+ * Runs statements in the current tab, and returns the outcome that failed, if any. If all of them are writes, an active
+ * live result stays on screen so that the user can watch their effect.
+ */
 export async function execute(statements: Statement[], offset: number): Promise<Outcome | undefined> {
   const { id, params } = current.value;
   const isBeside = Boolean(results.value[id]?.following) && statements.every(isWrite);
@@ -131,7 +134,7 @@ export async function execute(statements: Statement[], offset: number): Promise<
   }
   const told = (outcomes: Outcome[]) => {
     if ((results.value[id]?.running ?? running) !== running) {
-      return; // another run has taken its place
+      return; // a newer run has replaced this one
     }
     const at = Math.max(0, outcomes.findLastIndex(({ state }) => state !== 'waiting'));
     setResult(id, isBeside ? { beside: outcomes[at] } : { outcomes, shown: at });

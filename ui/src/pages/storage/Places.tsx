@@ -1,4 +1,5 @@
-// The storages: folders and buckets that archived files lie in. Whether one works is found out by writing there.
+// Lists and edits storages, which are the directories and buckets that hold archived files. A storage's health is
+// checked with a test write.
 import { go, href } from '../../app/route.js';
 import { client } from '../../app/server.js';
 import { quoteText as text } from '../../data/catalog.js';
@@ -59,7 +60,7 @@ export const newStorage: Step = {
   ].filter(Boolean).join('\n  '),
 };
 
-/** Where a file comes to lie. */
+/** Expands a path template with example values, to preview where files will be stored. */
 const example = (template: string, base: string) => `${base}/${template}`
   .replace(/\{(namespace|namespace_id)\}/, 'chat').replace(/\{(tableName|table_name)\}/, 'messages')
   .replace(/\{(userId|user_id)\}/, 'alice').replace(/\{shard\}/, '0');
@@ -98,7 +99,7 @@ function actsOn(storage: Storage): Step[] {
   ];
 }
 
-/** One that has just been dropped is not asked. */
+/** Runs STORAGE CHECK. Verifies first that the storage exists, because it may just have been dropped. */
 const useCheck = (id: string, how = '') => useLoad(async (signal) => {
   const there = await client.sql('SELECT 1 FROM system.storages WHERE storage_id = $1', [id], { signal });
   return there.length > 0 ? (await client.sql<Check>(`STORAGE CHECK ${id}${how}`, [], { signal }))[0] : undefined;
@@ -136,7 +137,7 @@ export function Places({ open }: { open?: string }) {
   );
 }
 
-/** One storage, looked at thoroughly: also whether all archived files are there. */
+/** The detail panel of a storage. It runs the extended check, which also verifies that all archived files exist. */
 export function Place({ id, act }: { id: string; act: (doing: Step) => void }) {
   const storage = useSql<Storage>(all).value?.find((one) => one.storage_id === id);
   const check = useCheck(id, ' EXTENDED');

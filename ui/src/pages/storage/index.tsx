@@ -1,5 +1,5 @@
-// Where the bytes are: the hot store on the server's own disk, archived rows and uploaded files, by table and by user;
-// and the storages that files lie in.
+// The Storage page. It shows the space used by the hot store, archived rows and uploaded files, by table and by user,
+// and lists the storages.
 import { useState } from 'preact/hooks';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
@@ -15,14 +15,14 @@ import { newStorage, Place, Places } from './Places.js';
 import './storage.css';
 
 interface Taken {
-  /** Of a table, or a user. */
+  /** The table name or user ID. */
   name: string;
-  /** Whose rows a table has, or in how many tables a user has some. */
+  /** For a table, its number of partitions. For a user, the number of tables in which the user has rows. */
   others: string;
   rows: string;
   hot: string;
   cold: string;
-  /** Files of FILE columns. */
+  /** Size in bytes of the files in FILE columns. */
   uploads: string;
 }
 
@@ -41,7 +41,7 @@ const inFiles = `SELECT ${sizes} FROM system.table_stats`;
 
 const all = ({ hot, cold, uploads }: Taken) => Number(hot) + Number(cold) + Number(uploads);
 
-/** What is in the hot store, and what in files, beside each other. */
+/** Renders a stacked bar of the hot, archived and uploaded bytes. */
 function Bar({ hot, cold, uploads, most }: { hot: number; cold: number; uploads: number; most: number }) {
   const width = (n: number) => ({ width: `${most ? n / most * 100 : 0}%` });
   const words = `${bytes(hot)} hot, ${bytes(cold)} archived, ${bytes(uploads)} uploaded`;
@@ -53,14 +53,14 @@ function Bar({ hot, cold, uploads, most }: { hot: number; cold: number; uploads:
   );
 }
 
-/** All of it, over the page's width. */
+/** Shows the total usage as a full-width bar with a legend. */
 function Sum() {
   const stats = useSql<{ metric_name: string; metric_value: string }>(figures, [], { live: true }).value;
   const files = useSql<Taken>(inFiles, [], { live: true }).value?.[0];
   const [cold, uploads] = [Number(files?.cold ?? 0), Number(files?.uploads ?? 0)];
   const figure = (what: string) => Number(stats?.find(({ metric_name }) => metric_name === what)?.metric_value ?? 0);
   const hot = figure('store_disk_bytes') + figure('store_memtable_bytes');
-  const free = figure('disk_free_bytes'); // unknown where the system does not say
+  const free = figure('disk_free_bytes'); // 0 if the operating system does not report it
   const sum = hot + cold + uploads;
   return !stats ? null : (
     <section class="sums">

@@ -1,4 +1,4 @@
-// A new topic, and a message by hand.
+// Forms for creating a topic and for publishing a message manually.
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { quotePath, quoteText } from '../../data/catalog.js';

@@ -1,4 +1,4 @@
-// Who reads a topic, how far each group is, and setting it back or forth.
+// Lists the consumer groups of a topic with their lag, and lets the user reset a group's offset.
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { client } from '../../app/server.js';
@@ -12,7 +12,10 @@ import { Panel, Table } from '../../parts/Table.js';
 import { Ago, Since } from '../../parts/Time.js';
 import { placeSql, type Group, type Partition, type Place, type Topic } from './topics.js';
 
-/** How many messages a group gets from there. Which offset a time is, the log says: it is looked at, not consumed. */
+/**
+ * Returns the number of messages from a position to the end of the partitions. A time is resolved to an offset with a
+ * CONSUME that has no group, which does not affect any consumer.
+ */
 async function ahead(place: Place, at: string, partitions: readonly Partition[], signal: AbortSignal) {
   const counts = partitions.map(async (partition) => {
     const { topic_id: topic, partition_id: id, first_offset: first, next_offset: end } = partition;
@@ -25,7 +28,7 @@ async function ahead(place: Place, at: string, partitions: readonly Partition[],
   return (await Promise.all(counts)).reduce((sum, n) => sum + n, 0);
 }
 
-/** How far a group is: what it has done of all that there is. */
+/** Renders a bar for the fraction of the messages that a group has processed. */
 function Reach({ done, all }: { done: number; all: number }) {
   return (
     <span class="reach" title={`${count(done)} of ${count(all)} messages done`}>

@@ -1,4 +1,4 @@
-// Messages that were given up, sent once more to the topic that they come from.
+// Republishes dead letters to their original topics.
 import { quotePath, quoteText } from '../../data/catalog.js';
 import { counted } from '../../data/words.js';
 import { Act } from '../../parts/Act.js';

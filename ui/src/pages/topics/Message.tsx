@@ -1,4 +1,4 @@
-// One message: what it says, where it came from, and the row that it tells of.
+// The detail panel of a message: its payload, its origin and a link to the row that it describes.
 import { openSql } from '../../app/openSql.js';
 import { href } from '../../app/route.js';
 import { fullName, quotePath, quoteText, tables } from '../../data/catalog.js';
@@ -13,7 +13,7 @@ import { layOut } from '../../parts/Value.js';
 import { Standing } from './Standing.js';
 import { letterOf, readMessages, type GroupPart, type Letter, type Message } from './topics.js';
 
-/** A statement that finds the row which a payload tells of. */
+/** Returns a query for the row that a payload describes, or undefined if the row cannot be identified. */
 function rowOf(payload: string): string | undefined {
   try {
     const row = JSON.parse(payload) as Record<string, unknown>;
@@ -34,7 +34,7 @@ const story = ({ topic_id: topic, partition_id: partition, offset, group_id: gro
   'It was': <a href={href('topics', topic, 'messages', `${partition}-${offset}`)}>message {offset} of {topic}</a>,
 });
 
-/** `id` is its partition and offset. It is asked for when it is not among those that are `known`. */
+/** Renders the panel. `id` is the partition and offset. The message is fetched unless it is passed as `known`. */
 export function Detail({ id, topic, groups, again, known, sendAgain }: {
   id: string;
   topic: string;

@@ -1,4 +1,4 @@
-// The messages of a topic. Looking takes no group and holds nothing.
+// Browses the messages of a topic. They are read without a consumer group, so consumers are not affected.
 import { useRef, useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { quotePath, useCatalog } from '../../data/catalog.js';
@@ -40,7 +40,7 @@ const columnsOf = ({ partitions }: Topic, letters: boolean): TableColumn<Message
   payload, written,
 ];
 
-/** `letters`: what comes here was given up elsewhere. */
+/** Renders the message list. `letters` is true if this is the dead-letter topic of another topic. */
 export function Messages({ topic, letters, groups, again, open }: {
   topic: Topic;
   letters: boolean;
@@ -54,7 +54,7 @@ export function Messages({ topic, letters, groups, again, open }: {
   const [typed, setTyped] = useState('');
   const [limit, setLimit] = useState(STEP);
   const seen = useRef(new Map<string, number>());
-  useCatalog(); // for the way to a message's row
+  useCatalog(); // needed to link a message to its row
 
   const from = placeSql(place, at, { offset: '' });
   const log = `${quotePath(topic.topic_id)}${partition && ` PARTITION ${partition}`}`;

@@ -1,4 +1,4 @@
-// The standing queries that feed a topic.
+// Lists and edits the standing queries that publish to a topic.
 import { useState } from 'preact/hooks';
 import { quoteName, quotePath, quoteText } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
@@ -11,14 +11,14 @@ import { Table } from '../../parts/Table.js';
 
 interface Query {
   name: string;
-  /** Null: it stands for all users. */
+  /** The user whose rows the query covers, or null if it applies to all users. */
   user_id: string | null;
   query: string;
   state: string;
   error: string | null;
 }
 
-/** Each user may have queries of their own. */
+/** Maximum number of queries shown. There can be many, because each user can have their own. */
 const SHOWN = 200;
 
 export function Queries({ topic }: { topic: string }) {

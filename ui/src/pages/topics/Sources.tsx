@@ -1,4 +1,4 @@
-// What becomes a message, and the topic's options.
+// The Sources tab of a topic: the tables and queries that publish to it, and its options.
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { fullName, isSystem, quotePath, quoteText, tables, useCatalog } from '../../data/catalog.js';
@@ -39,7 +39,7 @@ function AddSource({ topic, done, close }: { topic: Topic; done: () => void; clo
 const DAY_S = 86_400;
 const MIB = 1024 * 1024;
 
-/** What can be changed of a topic that is there. Only what is different is said. */
+/** Returns the form for changing a topic's options. Its statement includes only the options that were changed. */
 function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): Step {
   const before = {
     days: String(Number(now.retention_seconds ?? 0) / DAY_S),
@@ -78,7 +78,7 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
 
 export function Sources({ topic, topics, again }: {
   topic: Topic;
-  /** The names of all. */
+  /** The names of all topics. */
   topics: readonly string[];
   again: () => void;
 }) {

@@ -1,4 +1,4 @@
-// Groups that cannot get past a message: it was handed out, and nobody has acknowledged it.
+// Lists the consumer groups that are blocked on a message because it was delivered but not acknowledged.
 import { useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { quotePath, quoteText } from '../../data/catalog.js';

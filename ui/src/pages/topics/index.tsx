@@ -1,4 +1,4 @@
-// Topics: what is in them, and who reads how far.
+// The Topics page, which shows each topic's messages, consumer groups and sources.
 import { useState } from 'preact/hooks';
 import { openSql } from '../../app/openSql.js';
 import { useCommands } from '../../app/commands.js';
@@ -23,7 +23,7 @@ interface Parts {
   groups: GroupPart[];
 }
 
-/** Tables with what happens to their rows, and topics whose messages come here when they are given up. */
+/** Describes a topic's sources: its tables with their operations, and the topics that send dead letters to it. */
 const sourcesOf = ({ topic_id: id, routes }: Topic, all: readonly Topic[]) => [
   ...[...new Set(routes.map(({ table }) => table))].map((table) =>
     `${table} on ${routes.filter((route) => route.table === table).map(({ op }) => op).join(', ')}`),

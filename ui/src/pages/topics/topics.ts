@@ -1,4 +1,4 @@
-// Topics, as system.topics and its kin tell of them.
+// Types for system.topics and the related system tables, and helpers for reading messages.
 import { client } from '../../app/server.js';
 import { quoteText } from '../../data/catalog.js';
 
@@ -31,7 +31,7 @@ export interface Partition {
   last_at: Date | null;
 }
 
-/** What a consumer group has yet to do in a partition. */
+/** The state of one consumer group in one partition. */
 export interface GroupPart {
   topic_id: string;
   group_id: string;
@@ -42,9 +42,9 @@ export interface GroupPart {
   next_offset: string;
   oldest_unacknowledged_at: Date | null;
   oldest_unacknowledged_offset: string | null;
-  /** How often that one was handed out. */
+  /** Number of times the oldest unacknowledged message has been delivered. */
   deliveries: number | null;
-  /** What its worker said when it gave that one back. */
+  /** The reason that a consumer gave when it rejected the oldest unacknowledged message. */
   reason: string | null;
   updated_at: Date;
 }
@@ -82,13 +82,13 @@ export interface Message {
   op: string;
 }
 
-/** The messages of a CONSUME, with payloads as texts. */
+/** Runs a CONSUME statement and returns its messages, with the payloads decoded as strings. */
 export async function readMessages(consume: string, signal: AbortSignal): Promise<Message[]> {
   const found = await client.sql<Omit<Message, 'payload'> & { payload: Uint8Array }>(consume, [], { signal });
   return found.map((message) => ({ ...message, payload: new TextDecoder().decode(message.payload) }));
 }
 
-/** A message that its topic gave up, as the topic for such letters has it. */
+/** A dead letter: a message that a topic stopped delivering, as it is stored in the dead-letter topic. */
 export interface Letter {
   topic_id: string;
   partition_id: number;
@@ -96,11 +96,14 @@ export interface Letter {
   group_id: string | null;
   deliveries: number;
   reason: string;
-  /** As it was written; nothing where it was too large for a letter. */
+  /** The original payload. It is absent if it was too large for the dead letter. */
   payload?: string;
 }
 
-/** Digits stay as they are written, so the payload is cut out of the letter's text. */
+/**
+ * Parses a message as a dead letter, or returns undefined if it is not one. A JSON payload is extracted from the raw
+ * text, so that large numbers keep their precision.
+ */
 export function letterOf({ payload: text }: Message): Letter | undefined {
   try {
     const letter = JSON.parse(text) as Letter & { payload: unknown };
@@ -113,13 +116,13 @@ export function letterOf({ payload: text }: Message): Letter | undefined {
   }
 }
 
-/** Where reading begins, or where a group goes on. */
+/** The position at which reading starts or a consumer group resumes. */
 export type Place = 'latest' | 'earliest' | 'offset' | 'time';
 export const places: Record<Place, string> = {
   latest: 'Newest', earliest: 'First', offset: 'Offset', time: 'Time',
 };
 
-/** As CONSUME and SET GROUP take it; nothing while `at` is no offset or time. Times are UTC. */
+/** Formats a position for CONSUME or SET GROUP. Returns undefined if `at` is not a valid offset or UTC time. */
 export function placeSql(place: Place, at: string, of: { offset: string }): string | undefined {
   switch (place) {
     case 'offset':

@@ -1,4 +1,4 @@
-// One account: what is stored for it, its exports, what it has done.
+// The detail panel of a user: account details, sessions, storage usage, exports and audit log entries.
 import { nameOfAccount } from '../../app/account.js';
 import { base } from '../../app/server.js';
 import { href } from '../../app/route.js';

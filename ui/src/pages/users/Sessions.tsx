@@ -1,4 +1,4 @@
-// Where somebody is logged in, and ending that.
+// Lists a user's sessions and lets an administrator end them.
 import { useState } from 'preact/hooks';
 import { quoteText } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';

@@ -1,4 +1,4 @@
-// What can be done to an account, with what it means for its owner.
+// The administrative actions on an account, with their forms, warnings and statements.
 import { nameOfAccount } from '../../app/account.js';
 import { newPassword } from '../../app/password.js';
 import { go, href } from '../../app/route.js';

@@ -1,4 +1,4 @@
-// Everybody who has an account.
+// The Users page, which lists all accounts.
 import { useState } from 'preact/hooks';
 import { nameOfAccount } from '../../app/account.js';
 import { href, route } from '../../app/route.js';
@@ -22,7 +22,7 @@ export interface User {
   created_at: Date;
   deleted_at: Date | null;
   storage_id: string | null;
-  /** Logins that have not ended, and live queries now. */
+  /** Number of active sessions (`sessions`) and of active live queries (`follows`). */
   sessions: string;
   follows: string;
 }

@@ -1,20 +1,23 @@
-// Typing into a cell of a grid. Text grows with its lines. NULL and a text without a letter look the same there: each
-// has a button.
+// The inline editor of a grid cell, which grows with the number of lines. NULL and an empty string look the same in the
+// editor, so each has its own button.
 import type { Column } from '@kalamdb/client';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 interface CellEditorProps {
   column: Column;
   text: string | null;
-  /** What stands there in place of it: the letter that opened the cell. */
+  /** The typed character that opened the editor, which replaces the cell's value. */
   typed?: string;
-  /** What stands there, as it is typed. */
+  /** Called with the current text on every input. */
   input: (text: string) => void;
-  /** Without text, it stays as it was. */
+  /** Called when editing ends. `text` is undefined if the value is unchanged. */
   end: (text: string | null | undefined, to?: 'below' | 'right') => void;
 }
 
-/** A field has `\n` for every end of a line. What was not typed over keeps those that it had. */
+/**
+ * Applies an edit to the original text, preserving the line endings of the unchanged parts. This is necessary because a
+ * textarea normalizes all line endings to `\n`.
+ */
 function retype(text: string | null, now: string): string | null {
   const signs = text?.match(/\r\n|[^]/g) ?? [];
   const old = signs.map((sign) => (sign[0] === '\r' ? '\n' : sign)).join('');
@@ -47,7 +50,7 @@ export function CellEditor({ column, text, typed: first, input: tell, end }: Cel
   }
   const typed = () => retype(text, input.current!.value);
 
-  useLayoutEffect(() => { // before the next key is pressed
+  useLayoutEffect(() => { // a layout effect runs before the next key press
     input.current!.focus();
     if (first === undefined) {
       input.current!.select?.();
@@ -72,7 +75,7 @@ export function CellEditor({ column, text, typed: first, input: tell, end }: Cel
     event.preventDefault();
   }
 
-  /** A button that leaves the focus where it is. */
+  /** Props for a button that does not take the focus from the editor. */
   const stay = { type: 'button', onMouseDown: (event: Event) => event.preventDefault() } as const;
   const canBeNull = !column.flags?.includes('nn');
   const common = {

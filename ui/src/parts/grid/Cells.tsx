@@ -1,4 +1,5 @@
-// One row of a grid: the cells of the columns in sight, and the one that is written into, wherever that is.
+// Renders the cells of one grid row: the visible columns, plus the cell being edited even if it is scrolled out of
+// view.
 import type { Column } from '@kalamdb/client';
 import { isNumber, toCell } from '../../data/values.js';
 import { CellEditor } from './CellEditor.js';
@@ -8,12 +9,12 @@ const DRY_MS = 2000;
 
 export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'written' | 'edits'> {
   row: number;
-  /** Columns in sight, from `first` to before `last`; where each column begins. */
+  /** The visible columns are `first` up to but excluding `last`. `starts` holds the x offset of each column. */
   first: number;
   last: number;
   starts: readonly number[];
   now: number;
-  /** The cell that has the keys, and its id. */
+  /** The focused cell (`at`) and its element ID (`id`). */
   at: Place;
   id: string;
   isChosen: (row: number, column: number) => boolean;
@@ -24,7 +25,7 @@ export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'writte
   end: (text: string | null | undefined, to?: 'below' | 'right') => void;
 }
 
-/** The day of a time stands back: what differs from row to row is the rest. */
+/** Renders a cell's text or file link. The date of a timestamp is dimmed, because rows mostly differ in the time. */
 function draw(text: string, type: Column['data_type'], href?: string) {
   return href ? <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>{text}</a>
     : (type === 'Timestamp' || type === 'DateTime') && text.length > 10
@@ -50,7 +51,7 @@ function drawCell(props: CellsProps, column: number) {
   const value = draft?.text === undefined ? props.cell(row, column) : draft.text;
   const time = props.written?.(row, column) ?? 0;
   const open = editing?.row === row && editing.column === column;
-  const wet = !open && now - time < DRY_MS; // what is typed there is not to be lost
+  const wet = !open && now - time < DRY_MS; // a highlight remounts the cell, which would lose typed text
   const chosen = props.isChosen(row, column);
   const away = column < first || column >= last;
   let kind = isKey || type === 'Json' ? 'aside' : isNumber(type) ? 'number' : '';

@@ -1,7 +1,9 @@
-// Cells of data: thousands of rows of one height, of which only those in sight exist. One tab stop; arrows go from cell
-// to cell, Shift extends what is chosen, Ctrl+C copies it as text that spreadsheets take, Space shows a whole value.
+// A virtualized data grid with rows of fixed height, which renders only the visible cells. It is a single tab stop: the
+// arrow keys move between cells, Shift extends the selection, Ctrl+C copies it as tab-separated text, and Space shows
+// the full value.
 //
-// Rows may come and go at any time: what is chosen, typed into or pointed at stays the same, and where it is.
+// Rows can be inserted and removed at any time. The selected, edited and hovered rows keep their identity and their
+// position on the screen.
 import { FileRef, type Column } from '@kalamdb/client';
 import type { VNode } from 'preact';
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
@@ -14,7 +16,7 @@ import type { Editing, GridProps, Held, Place } from './props.js';
 import { clamp, columnsInSight, HEAD_HEIGHT, ROW_HEIGHT, useSight, useSteady } from './sight.js';
 import { measure, measuredRows } from './widths.js';
 
-/** How far a row may have moved since it was seen last. */
+/** Maximum distance, in rows, that is searched for a row that has moved. */
 const MOVED_MAX = 1000;
 
 export function Grid(props: GridProps) {
@@ -28,17 +30,17 @@ export function Grid(props: GridProps) {
   };
 
   const [heldAt, setAt] = useState<Held>({ row: 0, column: 0 });
-  /** The other corner of what is chosen. */
+  /** The corner of the selection that is opposite the focused cell. */
   const [heldCorner, setCorner] = useState<Held>({ row: 0, column: 0 });
   const [heldEditing, setEditing] = useState<Editing>();
   const [at, corner] = [settle(heldAt), settle(heldCorner)];
   const editedRow = heldEditing && find(heldEditing.key!, heldEditing.row, Infinity);
   const editing = editedRow === undefined ? undefined : { ...heldEditing!, row: editedRow };
   const [focused, setFocused] = useState(false);
-  /** Before that nothing is chosen. */
+  /** Whether the grid has ever had the focus. Until then, no selection is shown. */
   const [used, setUsed] = useState(false);
   const [whole, setWhole] = useState<Omit<ValueProps, 'close'>>();
-  /** What stands in the cell that is open. */
+  /** The current text in the cell editor. */
   const typing = useRef('');
   const [dragged, setDragged] = useState<Record<string, number>>({});
   const names = columns.map(({ name }) => name).join('\n');
@@ -53,7 +55,7 @@ export function Grid(props: GridProps) {
   widths.forEach((width, i) => starts.push(starts[i]! + width));
   const { first, last } = columnsInSight(starts, scrolled, room);
   const fixed = widths.slice(first, last).map((width) => `${width}px`).join(' ');
-  // The room that is left is for the last column, unless its numbers would stand far from all others.
+  // The last column takes the remaining width, unless it is numeric: right-aligned values would be far from the rest.
   const template = last < columns.length || isNumber(columns.at(-1)?.data_type ?? 'Text') ? fixed
     : fixed.replace(/\S+$/, 'minmax($&, 1fr)');
   const [top, bottom] = [Math.min(at.row, corner.row), Math.max(at.row, corner.row)];
@@ -72,7 +74,7 @@ export function Grid(props: GridProps) {
     }
   }, [used, top, bottom, at.row, at.column]);
 
-  useLayoutEffect(() => { // before the next key is pressed
+  useLayoutEffect(() => { // a layout effect runs before the next key press
     const row = reveal === undefined ? undefined : find(reveal, 0);
     if (row !== undefined) {
       letGo();
@@ -82,7 +84,7 @@ export function Grid(props: GridProps) {
     }
   }, [reveal]);
 
-  /** Where a row is now, which was in this place. */
+  /** Returns the current index of the row with `key`, searching outward from its previous index `row`. */
   function find(key: string | number, row: number, most = MOVED_MAX): number | undefined {
     for (let by = 0; by < Math.min(rows + row, most); by++) {
       for (const there of [row + by, row - by]) {
@@ -131,7 +133,7 @@ export function Grid(props: GridProps) {
       if (edits.can(row, column)) {
         edit(at, event.key);
       }
-    } else if (edits && event.key === 'Escape') { // letters are keys of the page again
+    } else if (edits && event.key === 'Escape') { // typed letters act as page shortcuts again
       root.current!.blur();
     } else if (event.key === ' ' && rows > 0) {
       showWhole(at);
@@ -154,14 +156,15 @@ export function Grid(props: GridProps) {
     column: columns[place.column]!, text: textOf(place.row, place.column), href: hrefOf(place.row, place.column),
   });
   useLayoutEffect(() => {
-    if (heldEditing && !editing) { // what is still typed must not reach another row
+    if (heldEditing && !editing) {
+      // The edited row is gone. Close the editor, so that further typing cannot change another row.
       setEditing(undefined);
       const column = columns[heldEditing.column]!;
       setWhole({ column, text: typing.current, note: 'This row has gone. You have typed:' });
     }
   });
 
-  /** Opens a cell; one that cannot be written is shown. */
+  /** Opens the editor for a cell, or shows the full value if the cell is read-only. */
   function edit(place: Place | undefined, typed?: string): void {
     if (place && edits?.instead(place.row, place.column)) {
       setEditing(undefined);
@@ -173,7 +176,7 @@ export function Grid(props: GridProps) {
       showWhole(place);
     }
   }
-  /** Without `text` it stays as it was. */
+  /** Closes the cell editor and stages `text`, unless it is undefined. `to` moves the focus to an adjacent cell. */
   function endEdit(text: string | null | undefined, to?: 'below' | 'right'): void {
     if (text !== undefined) {
       edits!.set(editing!.row, editing!.column, text);
@@ -182,7 +185,7 @@ export function Grid(props: GridProps) {
     if (to) {
       move({ row: editing!.row + Number(to === 'below'), column: editing!.column + Number(to === 'right') });
     }
-    if (root.current!.contains(document.activeElement)) { // else somebody has clicked elsewhere
+    if (root.current!.contains(document.activeElement)) { // otherwise the user has clicked elsewhere
       root.current!.focus();
     }
   }
@@ -208,7 +211,7 @@ export function Grid(props: GridProps) {
     event.preventDefault();
   }
 
-  /** Drags the edge of a column. */
+  /** Resizes a column while its edge is dragged. */
   function stretch(event: PointerEvent, column: number): void {
     const handle = event.currentTarget as HTMLElement;
     const start = event.clientX;
@@ -246,7 +249,8 @@ export function Grid(props: GridProps) {
   const sorts = (name: string) => (order?.by !== name ? undefined : order.down ? 'descending' : 'ascending');
 
   const drawn = Array.from({ length: Math.max(0, to - from) }, (_, i) => from + i);
-  if (editing && editing.row < from) { // in its order: a field that is moved in the page loses the keys
+  if (editing && editing.row < from) {
+    // Keep the rows in order, because moving the editor in the DOM would make it lose the focus.
     drawn.unshift(editing.row);
   } else if (editing && editing.row >= to && editing.row < rows) {
     drawn.push(editing.row);
@@ -256,7 +260,7 @@ export function Grid(props: GridProps) {
     columns, cell, written, edits, first, last, starts, now, at, id: `${id}-at`, isChosen, editing, textOf, hrefOf,
     end: endEdit, input: (text: string) => (typing.current = text),
   };
-  // What was in sight before, and is as it was, is not drawn again: scrolling costs the rows that come.
+  // Caches the rendered rows, so that scrolling renders only the rows that come into view.
   const kept = useMemo(() => ({ rows: new Map<number, VNode>() }),
     [props, first, last, measured, dragged, heldAt, heldCorner, heldEditing]);
   kept.rows = new Map(drawn.map((row) => [row, kept.rows.get(row) ?? (

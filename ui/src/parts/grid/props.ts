@@ -1,53 +1,53 @@
-// What a grid is given, and what it tells.
+// Props and callbacks of the data grid.
 import type { Cell, Column, FileRef } from '@kalamdb/client';
 
 export interface GridProps {
-  /** What the rows are. */
+  /** Accessible name of the grid. */
   label: string;
   columns: readonly Column[];
   rows: number;
   cell: (row: number, column: number) => Cell;
-  /** Stays with a row wherever it moves. */
+  /** Returns a stable key that identifies a row even if its index changes. */
   keyOf?: (row: number) => string | number;
-  /** When the cell was written, in milliseconds: wet ink dries. */
+  /** Returns the time of a cell's last change in milliseconds. Recent changes are highlighted. */
   written?: (row: number, column: number) => number | undefined;
-  /** The column that sorts; a click on a title, or `s`, chooses another. */
+  /** The sort column and direction. Clicking a column header or pressing `s` calls `set`. */
   order?: { by: string; down: boolean; set: (by: string) => void };
-  /** Cells that can be written. Letters are typed into them then, and are no keys of the page. */
+  /** Makes the grid editable. Typed letters then go into the cell instead of triggering page shortcuts. */
   edits?: GridEdits;
-  /** The end is near: more rows are needed, if there are any. */
+  /** Called when the user scrolls near the last row, so that more rows can be loaded. */
   near?: () => void;
-  /** Which rows are chosen, and the cell that has the keys. */
+  /** Called with the range of selected rows and the focused cell. */
   choose?: (from: number, to: number, at: Place) => void;
-  /** What is shown; of something else, the beginning. */
+  /** Identifies the displayed data set. When it changes, the grid scrolls to the top. */
   of?: string;
-  /** A row to be brought into sight, once. */
+  /** Key of a row to scroll to and focus, once. */
   reveal?: string;
-  /** Address of a file that a cell refers to. */
+  /** Returns the download URL of a file that a cell refers to. */
   addressOf?: (file: FileRef) => string;
 }
 
 export interface GridEdits {
-  /** What is to be in a cell, where that is not what is there; `kind` is its class. */
+  /** Returns the staged state of a cell, or undefined if it has none. The draft's `kind` is a CSS class. */
   draft: (row: number, column: number) => Draft | undefined;
   can: (row: number, column: number) => boolean;
-  /** It is nowhere yet: a space is typed into its cells too. */
+  /** Returns true for a row that is not saved yet. In such a row, Space starts editing instead of showing the value. */
   isNew: (row: number) => boolean;
-  /** Opens what there is in place of typing, if anything. */
+  /** Opens a custom editor for a cell and returns true, or returns false to use the inline editor. */
   instead: (row: number, column: number) => boolean;
-  /** Somebody begins to type; the row may change before `set`. */
+  /** Called when editing starts. The row may change before `set` is called. */
   begin: (row: number) => void;
-  /** null: NULL. */
+  /** Stages a new value for a cell. A `text` of null means SQL NULL. */
   set: (row: number, column: number, text: string | null) => void;
-  /** `Delete` */
+  /** Called with the selected rows when the user presses Delete. */
   remove: (from: number, to: number) => void;
 }
 export interface Draft {
   text?: string | null;
-  /** Stands there while there is no text. */
+  /** Placeholder that is shown while the cell has no text. */
   hint?: string;
   kind: string;
-  /** Has to be written: there one begins. */
+  /** If true, the cell requires a value. The first such cell of a new row gets the focus. */
   needed?: boolean;
 }
 
@@ -55,11 +55,11 @@ export interface Place {
   row: number;
   column: number;
 }
-/** A place in a row that may move. */
+/** A cell position together with its row's key, so that it can be found again after the row moves. */
 export interface Held extends Place {
   key?: string | number;
 }
 export interface Editing extends Held {
-  /** The letter that it began with. */
+  /** The typed character that started the edit. */
   typed?: string;
 }

@@ -1,4 +1,4 @@
-// What of a grid is in sight: rows and columns, and some around them. Only those exist.
+// Computes the grid's viewport: the visible rows and columns plus a margin. Only those are rendered.
 import type { RefObject } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Held } from './props.js';
@@ -6,7 +6,7 @@ import type { Held } from './props.js';
 export const ROW_HEIGHT = 28;
 export const HEAD_HEIGHT = 34;
 const SPARE_ROWS = 5;
-/** Pixels beside what is in sight; the grid is drawn anew when half of them are used up. */
+/** Horizontal margin around the viewport, in pixels. The grid renders again after scrolling by half of it. */
 const SPARE_WIDTH = 240;
 
 export const clamp = (n: number, most: number) => Math.max(0, Math.min(n, most));
@@ -35,7 +35,10 @@ export function useSight(rows: number) {
   return { root, look, width, left, from, to, page: Math.max(1, Math.floor(height / ROW_HEIGHT) - 2) };
 }
 
-/** The columns from `first` to before `last`, of which `starts` says where each begins, and where they end. */
+/**
+ * Returns the range of columns to render, from `first` up to but excluding `last`. `starts` holds the x offset of each
+ * column, followed by the total width.
+ */
 export function columnsInSight(starts: readonly number[], left: number, width: number) {
   const end = starts.findIndex((start) => start > left + width + SPARE_WIDTH);
   const last = end < 0 ? starts.length - 1 : end;
@@ -43,14 +46,14 @@ export function columnsInSight(starts: readonly number[], left: number, width: n
 }
 
 /**
- * Rows that come or go move nothing that is looked at: the row that is written into, else the one below the pointer,
- * else the first in sight stays where it is.
+ * Adjusts the scroll position so that inserted and removed rows do not shift the view. The anchor is the edited row, or
+ * else the row under the pointer, or else the first visible row.
  */
 export function useSteady({ root, rows, editing, of, find, hold }: {
   root: RefObject<HTMLDivElement | null>;
   rows: number;
   editing?: number;
-  /** Something else begins at its beginning. */
+  /** Identifies the displayed data set. When it changes, the grid scrolls to the top. */
   of?: string;
   find: (key: string | number, row: number) => number | undefined;
   hold: (row: number) => Held;
@@ -76,7 +79,7 @@ export function useSteady({ root, rows, editing, of, find, hold }: {
   });
   return {
     pointer,
-    /** Somebody goes elsewhere. */
+    /** Releases the anchor row, before the grid scrolls elsewhere on purpose. */
     letGo() {
       pointer.current = undefined;
       still.current = undefined;

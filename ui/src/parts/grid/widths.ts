@@ -1,15 +1,15 @@
-// How wide the columns of a grid are.
+// Computes the column widths of a grid.
 import type { Column } from '@kalamdb/client';
 import { toCell, typeName } from '../../data/values.js';
 import type { GridProps } from './props.js';
 
 const PADDING = 28;
-/** Of the first column, more: its text stands below the page's. */
+/** Extra padding of the first column, which aligns its text with the page's text. */
 const INDENT = 6;
-/** What columns of long values keep when others need room. */
+/** Widths to which text and JSON columns can shrink when space is short. */
 const SNUG: Partial<Record<string, number>> = { Text: 240, Json: 140 };
 const WIDTH_MAX = 420;
-/** So many rows say how wide the columns are; fewer where there are many columns. */
+/** Number of rows that are sampled for the widths. MEASURED_CELLS reduces it for tables with many columns. */
 const MEASURED_ROWS = 60;
 const MEASURED_CELLS = 10_000;
 
@@ -19,9 +19,10 @@ export const measuredRows = (columns: readonly Column[]) =>
   Math.min(MEASURED_ROWS, Math.ceil(MEASURED_CELLS / columns.length));
 
 /**
- * As wide as the beginning of the rows asks for; room that is left goes to long texts. Where there is too little, types
- * go first, and then the ends of long texts; but only if that is enough, since who has to scroll anyway may as well see
- * them. `longest`: the characters of each column so far. It only grows: columns follow what comes, and never jump back.
+ * Computes column widths that fit the first rows, and gives any remaining space to columns with long text. If space is
+ * short, hides the type names in the header, and also shrinks long text columns if that avoids horizontal scrolling.
+ *
+ * `longest` holds the maximum length seen in each column. It only grows, so that columns do not shrink as rows change.
  */
 export function measure({ columns, rows, cell, order }: GridProps, room: number, longest: number[]) {
   const measured = Math.min(rows, measuredRows(columns));
