@@ -1,4 +1,4 @@
-/* Requests whose body and answer are small, and held in memory. */
+/* Sends requests whose request and response bodies are small enough to be held in memory. */
 #include "web/web.h"
 
 struct transfer {
@@ -51,7 +51,8 @@ static bool skip_prefix(struct kl_slice *s, const char *prefix) {
     return there;
 }
 
-/* Only a port may stand between the host and the path: localhost.example.com and localhost:1@example.com are far. */
+/* Only a port may appear between the host and the path, because localhost.example.com and localhost:1@example.com are
+ * remote hosts. */
 bool kl_web_is_loopback(struct kl_slice url) {
     if (!(skip_prefix(&url, "http://") || skip_prefix(&url, "https://")) ||
         !(skip_prefix(&url, "localhost") || skip_prefix(&url, "127.0.0.1") || skip_prefix(&url, "[::1]"))) {

@@ -1,4 +1,4 @@
-/* libcurl's functions, loaded at first use. send.c alone calls them. */
+/* The table of libcurl functions, which is loaded at first use. Only send.c makes requests with it. */
 #ifndef KL_WEB_INTERNAL_H
 #define KL_WEB_INTERNAL_H
 
@@ -28,7 +28,9 @@ struct kl_curl {
     KL_CURL_FUNCTIONS(X)
 #undef X
 };
-extern struct kl_curl kl_curl; /* after kl_web__load_curl returned KL_OK */
+extern struct kl_curl kl_curl; /* valid after kl_web__load_curl has returned KL_OK */
+/* Loads and initializes libcurl unless it is already loaded. Thread-safe. Returns KL_E_UNSUPPORTED if the library is
+ * missing or too old. */
 enum kl_rc kl_web__load_curl(struct kl_err *err);
 
 #endif

@@ -1,5 +1,5 @@
-/* Loads libcurl for the first request: it brings two dozen libraries with it, which a server without remote
- * storages and identity providers never maps. Any thread. */
+/* Loads libcurl when the first request is made. It depends on about two dozen other libraries, which a server without
+ * remote storages or identity providers then never has to map. Thread-safe. */
 #include "web/internal.h"
 
 #include <dlfcn.h>
@@ -7,8 +7,9 @@
 
 struct kl_curl kl_curl;
 static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
-static bool loaded; /* guarded by load_lock */
+static bool loaded; /* whether kl_curl is initialized; protected by load_lock */
 
+/* Opens libcurl, resolves its functions into kl_curl, and initializes it. The caller must hold load_lock. */
 static enum kl_rc load_once(struct kl_err *err) {
     struct kl_curl table;
     void *handle = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);

@@ -1,8 +1,8 @@
-/* One HTTP exchange over libcurl. The only file that calls it.
+/* Performs one HTTP request with libcurl. No other file makes requests with libcurl.
  *
- * A lane is a connection with its handles. Those that nobody uses are kept, so that requests one after the other share
- * a connection, and threads never share one. The transfer runs in the calling thread, which looks every 100 ms whether
- * it should go on: deadline, cancellation, and no byte in either direction for the stall timeout. */
+ * Idle connections are pooled with their libcurl handles, so that consecutive requests reuse a connection and two
+ * threads never share one. The transfer runs in the calling thread, which checks every 100 ms for the deadline, for
+ * cancellation and for the stall timeout. */
 #include "web/internal.h"
 
 #include <pthread.h>
@@ -18,12 +18,12 @@ struct lane {
 };
 
 struct kl_web {
-    pthread_mutex_t lock; /* leaf */
-    struct lane *idle;    /* guarded by lock */
-    unsigned n_idle;      /* guarded by lock */
+    pthread_mutex_t lock; /* a leaf lock: no other lock is acquired while it is held */
+    struct lane *idle;    /* list of idle connections; protected by lock */
+    unsigned n_idle;      /* number of idle connections; protected by lock */
 };
 
-/* ---- lanes ---- */
+/* ---- connection pool ---- */
 
 static void free_lane(struct lane *l) {
     if (l->easy) {
@@ -35,6 +35,8 @@ static void free_lane(struct lane *l) {
     free(l);
 }
 
+/* Removes an idle connection from the pool, or creates a new one. Returns NULL if libcurl cannot allocate its
+ * handles. */
 static struct lane *take_lane(struct kl_web *w) {
     pthread_mutex_lock(&w->lock);
     struct lane *l = w->idle;
@@ -89,14 +91,14 @@ void kl_web_free(struct kl_web *w) {
     free(w);
 }
 
-/* ---- what libcurl calls ---- */
+/* ---- libcurl callbacks ---- */
 
 struct exchange {
     const struct kl_web_request *r;
     int status;
     uint64_t sent;
-    int64_t moved_ns;  /* when a byte last moved */
-    enum kl_rc failed; /* on our side: in the request's `read` or `write` */
+    int64_t moved_ns;  /* monotonic time at which data was last sent or received */
+    enum kl_rc failed; /* the error returned by the request's `read` or `write` callback, or KL_OK */
     struct kl_err *err;
     char why[CURL_ERROR_SIZE];
 };
@@ -110,7 +112,8 @@ static size_t on_read(char *to, size_t size, size_t n, void *ctx) {
     return x->failed == KL_OK ? got : CURL_READFUNC_ABORT;
 }
 
-/* A connection that the peer had closed meanwhile: libcurl begins again on a new one. */
+/* Repositions the request body. libcurl calls this to resend the request on a new connection if the peer has closed a
+ * reused one. */
 static int on_seek(void *ctx, curl_off_t offset, int origin) {
     struct exchange *x = ctx;
     if (origin != SEEK_SET || offset < 0) {
@@ -127,6 +130,8 @@ static size_t on_body(char *data, size_t size, size_t n, void *ctx) {
     return x->failed == KL_OK ? size * n : 0;
 }
 
+/* Handles one response header line. Records the status code from a status line, and passes other headers to the
+ * request's `header` callback. */
 static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
     struct kl_slice line = kl_slice(data, size * n);
@@ -147,7 +152,7 @@ static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
 /* ---- one transfer ---- */
 
 static struct curl_slist *headers_of(const struct kl_web_request *r) {
-    /* no waiting for "100 Continue", no type that nobody chose */
+    /* An empty Expect header keeps libcurl from waiting for "100 Continue". */
     struct curl_slist *list = kl_curl.slist_append(NULL, "Expect:");
     for (size_t i = 0; i < r->n_headers && list; i++) {
         char *line = kl_xprintf("%s: %s", r->headers[i].name, r->headers[i].value);
@@ -161,6 +166,7 @@ static struct curl_slist *headers_of(const struct kl_web_request *r) {
     return list;
 }
 
+/* Sets the libcurl options for a request: its URL, method, headers, connect timeout and callbacks. */
 static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 #define SET(option, value) kl_curl.easy_setopt(e, CURLOPT_##option, value)
     const struct kl_web_request *r = x->r;
@@ -198,6 +204,7 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 #undef SET
 }
 
+/* Returns an error if the transfer was canceled, has passed its deadline, or has stalled. */
 static enum kl_rc look(const struct exchange *x, struct kl_err *err) {
     enum kl_rc rc = kl_until_over(x->r->until);
     if (rc != KL_OK) {
@@ -210,7 +217,8 @@ static enum kl_rc look(const struct exchange *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* KL_OK: libcurl is done, with *ret. */
+/* Runs the transfer until it completes or must be aborted. Returns KL_OK if it was not aborted, and stores libcurl's
+ * result in *ret. */
 static enum kl_rc transfer(struct lane *l, struct exchange *x, CURLcode *ret, struct kl_err *err) {
     int running = 1, left;
     enum kl_rc rc = KL_OK;
@@ -240,10 +248,11 @@ static struct kl_slice host_of(const char *url) {
     return kl_slice(host, strcspn(host, "/?"));
 }
 
-/* What would be the same the next time fails at once. */
+/* Converts libcurl's result to an error code. Failures that a retry would repeat are permanent errors, and all others
+ * return KL_E_AGAIN. */
 static enum kl_rc explain(struct exchange *x, CURLcode code, struct kl_err *err) {
     if (x->failed != KL_OK) {
-        return x->failed; /* err is filled */
+        return x->failed; /* the callback has already set the error message */
     }
     const char *why = x->why[0] ? x->why : kl_curl.easy_strerror(code);
     switch (code) {

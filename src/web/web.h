@@ -1,16 +1,18 @@
-/* Requests of the server to other services, over HTTP and HTTPS: object stores, identity providers.
+/* The HTTP and HTTPS client with which the server calls other services: object stores and identity providers.
  *
- * Redirects are not followed, other protocols cannot be reached, certificates are checked. Calls block: never on a
- * loop. Any thread, several at a time. */
+ * Redirects are not followed, other protocols are disabled, and certificates are verified. Calls block, so they must
+ * not be made on an event loop. They can be made concurrently from any other threads. */
 #ifndef KL_WEB_H
 #define KL_WEB_H
 
 #include "base/base.h"
 
-/* Keeps connections open between requests. Costs nothing before the first one. */
+/* A client that keeps connections open between requests. It opens none, and does not load libcurl, until the first
+ * request. */
 struct kl_web;
+/* Creates a client. The caller frees it with kl_web_free. */
 struct kl_web *kl_web_new(void);
-void kl_web_free(struct kl_web *w); /* accepts NULL */
+void kl_web_free(struct kl_web *w); /* Closes the client's idle connections and frees it. Accepts NULL. */
 
 struct kl_web_header {
     const char *name, *value;
@@ -19,33 +21,36 @@ struct kl_web_request {
     const char *method, *url;
     const struct kl_web_header *headers;
     size_t n_headers;
-    uint64_t body_bytes; /* of PUT and POST */
-    bool no_proxy;       /* otherwise the environment decides */
+    uint64_t body_bytes; /* size of the request body, for PUT and POST */
+    bool no_proxy;       /* never use a proxy; if false, the proxy environment variables apply */
     int64_t connect_timeout_ms;
-    int64_t stall_timeout_ms; /* without a byte in either direction */
+    int64_t stall_timeout_ms; /* how long the transfer may go without sending or receiving a byte */
     const struct kl_until *until;
-    /* Up to n bytes of the body from offset `at`. It may be read more than once. */
+    /* Reads up to `n` bytes of the request body, starting at offset `at`. The same range may be read more than once. */
     enum kl_rc (*read)(void *ctx, void *to, size_t n, uint64_t at, size_t *ret_n, struct kl_err *err);
-    void (*header)(void *ctx, struct kl_slice name, struct kl_slice value); /* of the answer; or NULL */
+    /* Called for each response header. May be NULL. */
+    void (*header)(void *ctx, struct kl_slice name, struct kl_slice value);
     enum kl_rc (*write)(void *ctx, int status, struct kl_slice bytes, struct kl_err *err);
     void *ctx;
 };
-/* One attempt. KL_OK: an answer of any status. KL_E_AGAIN: none, and another attempt may get one. An error of `read` or
- * `write` ends the request and is returned. *ret_status is set also then; 0 before an answer has begun. */
+/* Sends a request once, without retrying. Returns KL_OK if a response with any status was received, and KL_E_AGAIN if
+ * the request failed in a way that a retry may fix. An error from `read` or `write` aborts the request and is returned.
+ * *ret_status is always set, and is 0 if no response was started. */
 enum kl_rc kl_web_send(struct kl_web *w, const struct kl_web_request *r, int *ret_status, struct kl_err *err);
 
-/* The same for small JSON documents, which are held in memory. */
+/* A request for a small JSON document, which is held in memory. */
 struct kl_web_document {
     const char *url;
-    struct kl_slice form;      /* URL-encoded fields to POST; empty: GET */
-    const char *authorization; /* or NULL */
-    struct kl_until until;     /* with a deadline */
+    struct kl_slice form;      /* URL-encoded fields to POST; if empty, the request is a GET */
+    const char *authorization; /* value of the Authorization header, or NULL */
+    struct kl_until until;     /* deadline and cancellation; the deadline must be set */
 };
-/* Appends the answer, of whatever status. KL_E_TOO_LARGE past the limit of `out`. */
+/* Sends the request once, and appends the response body to `out` regardless of its status. Returns KL_E_TOO_LARGE if
+ * the body exceeds the limit of `out`. */
 enum kl_rc kl_web_fetch(
     struct kl_web *w, const struct kl_web_document *d, int *ret_status, struct kl_buf *out, struct kl_err *err);
 
-/* An http:// or https:// address whose host is localhost, 127.0.0.1 or [::1]. */
+/* Returns whether `url` is an http:// or https:// URL whose host is localhost, 127.0.0.1 or [::1]. */
 bool kl_web_is_loopback(struct kl_slice url);
 
 #endif
