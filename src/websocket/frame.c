@@ -1,15 +1,16 @@
-/* WebSocket frames, read and written.
+/* Parses and writes WebSocket frames, which have this layout:
  *
  *     0        1        2 .. 9            then                         then
  *     F...oooo mlllllll extended length   mask(4), from clients only   payload
  *
- * The parser alternates between a frame's head (up to 14 bytes) and its payload. A data frame's payload is unmasked
- * into `message`. A control frame may stand between the fragments of a message, so it has a buffer of its own. A
- * message above the limit is counted, not kept: its sender can get an error and keep the connection, up to
- * KL_WS_DISCARD_FACTOR.
+ * The parser alternates between a frame's header (up to 14 bytes) and its payload. The payload of a data frame is
+ * unmasked into `message`. A control frame may arrive between the fragments of a message, so it has a separate buffer.
+ * A message that exceeds the limit is counted but not stored, so that its sender can receive an error and stay
+ * connected, up to KL_WS_DISCARD_FACTOR times the limit.
  *
- * Clients must mask, servers must not, and no extension is known. Lengths must be minimal, control frames short and
- * whole, text valid UTF-8. An error is reported at the first byte that makes it certain. */
+ * Clients must mask their frames and servers must not. No extensions are supported. Lengths must use the shortest
+ * encoding, control frames must be short and unfragmented, and text must be valid UTF-8. An error is reported at the
+ * first byte that makes it certain. */
 #include "websocket/websocket.h"
 
 #include <openssl/sha.h>
@@ -34,7 +35,7 @@ static enum kl_ws_event broken(struct kl_ws_parser *p, uint16_t code, const char
 
 static bool is_control(uint8_t opcode) { return opcode >= KL_WS_CLOSE; }
 
-/* Bytes of the whole header, as far as those that are there tell. */
+/* Returns the size of the frame header, as far as it can be determined from the bytes received so far. */
 static size_t head_need(const struct kl_ws_parser *p) {
     if (p->head_len < 2) {
         return 2;
@@ -59,7 +60,7 @@ static const char *check_opcode(const struct kl_ws_parser *p) {
     }
 }
 
-/* What can be judged from the first two bytes. */
+/* Parses and validates the first two bytes of a frame. Returns an error message, or NULL if they are valid. */
 static const char *check_start(struct kl_ws_parser *p) {
     p->fin = p->head[0] & 0x80;
     p->opcode = p->head[0] & 0x0F;
@@ -87,7 +88,7 @@ static bool read_length(struct kl_ws_parser *p) {
     return len < 126 || (len == 126 ? p->left >= 126 : p->left > 0xFFFF && p->left >> 63 == 0);
 }
 
-/* The header is complete: NULL, or what is wrong with it. */
+/* Starts the payload once the header is complete. Returns an error message, or NULL if the header is valid. */
 static const char *begin_frame(struct kl_ws_parser *p) {
     if (!read_length(p)) {
         return "length is not minimal";
@@ -109,6 +110,8 @@ static const char *begin_frame(struct kl_ws_parser *p) {
     return NULL;
 }
 
+/* Consumes and validates header bytes, and starts discarding a message that exceeds the limit. Returns KL_WS_ON_BAD on
+ * an error, and KL_WS_NEED_MORE otherwise. */
 static enum kl_ws_event feed_head(struct kl_ws_parser *p, struct kl_slice *in) {
     while (in->len && p->head_len < head_need(p)) {
         p->head[p->head_len++] = (uint8_t)in->ptr[0];
@@ -139,7 +142,7 @@ static enum kl_ws_event feed_head(struct kl_ws_parser *p, struct kl_slice *in) {
     return KL_WS_NEED_MORE;
 }
 
-/* ---- text ---- */
+/* ---- UTF-8 validation ---- */
 
 /* Bytes at the end that begin a character and do not complete it; 0 also when they are wrong. */
 static size_t begun_character(struct kl_slice s) {
@@ -152,8 +155,9 @@ static size_t begun_character(struct kl_slice s) {
     return 0;
 }
 
-/* Whether some bytes complete the character. Only its second byte has limits that depend on the
- * first, and they leave the lowest or the highest continuation. */
+/* Returns true if an incomplete UTF-8 sequence can become a valid character. Only the range of the second byte depends
+ * on the first, and that range always includes the lowest or the highest continuation byte, so trying these two is
+ * enough. */
 static bool can_be_completed(struct kl_slice begun) {
     char low[4] = "\x80\x80\x80\x80", high[4] = "\xBF\xBF\xBF\xBF";
     memcpy(low, begun.ptr, begun.len);
@@ -163,7 +167,8 @@ static bool can_be_completed(struct kl_slice begun) {
     return kl_utf8_valid(kl_slice(low, width)) || kl_utf8_valid(kl_slice(high, width));
 }
 
-/* Looks at what has come since the last time. */
+/* Validates the text received since the previous call as UTF-8. An incomplete last character is accepted unless the
+ * message is `complete`. */
 static bool text_ok(struct kl_ws_parser *p, bool whole) {
     if (p->checked == p->message.len) {
         return true;
@@ -177,6 +182,7 @@ static bool text_ok(struct kl_ws_parser *p, bool whole) {
 
 /* ---- payloads ---- */
 
+/* Appends `n` payload bytes to `out` and removes their masking, eight bytes at a time where possible. */
 static void unmask(struct kl_ws_parser *p, struct kl_buf *out, const char *in, size_t n) {
     if (!kl_buf_reserve(out, n)) {
         return;
@@ -201,11 +207,13 @@ static void unmask(struct kl_ws_parser *p, struct kl_buf *out, const char *in, s
     out->len += n;
 }
 
+/* Returns true if a peer may send this code in a close frame. */
 static bool close_code_ok(unsigned code) {
     return (code >= 1000 && code <= 1014 && code != 1004 && code != 1005 && code != 1006) ||
            (code >= 3000 && code <= 4999);
 }
 
+/* Handles a complete close frame: validates its code and reason, and stops the parser. */
 static enum kl_ws_event end_close(struct kl_ws_parser *p) {
     struct kl_slice s = kl_buf_view(&p->control);
     p->ended = true;
