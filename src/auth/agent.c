@@ -131,7 +131,9 @@ enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_
         return KL_E_NOT_FOUND;
     }
     KL_TRY(read_value(s, b, make_key(&room, BY_ID, KL_SLICE_NONE, id), arena, &user, err));
-    KL_TRY(kl_user_id_check(user, NULL) == KL_OK ? KL_OK : fail_damaged(err));
+    if (kl_user_id_check(user, NULL) != KL_OK) {
+        return fail_damaged(err);
+    }
     struct kl_slice key = make_key(&room, BY_USER, user, id);
     KL_TRY(read_value(s, b, key, arena, &record, err));
     KL_TRY(kl_agent_token_decode(key, record, ret, err));
@@ -185,9 +187,10 @@ static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, ret_user))) {
         return fail_invalid(err);
     }
-    return rc == KL_OK && kl_agent_has_ended(&t->agent, kl_clock_wall_us())
-               ? kl_fail(err, KL_E_TOKEN_EXPIRED, "Token '%s' has expired: its user can make a new one", t->agent.name)
-               : rc;
+    if (rc == KL_OK && kl_agent_has_ended(&t->agent, kl_clock_wall_us())) {
+        return kl_fail(err, KL_E_TOKEN_EXPIRED, "Token '%s' has expired: its user can make a new one", t->agent.name);
+    }
+    return rc;
 }
 
 /* Builds the agent's claims: those of its user with the role user, plus "token_id", by which a policy can recognize an
@@ -207,11 +210,18 @@ enum kl_rc kl_agent_verify(
     struct kl_agent_token *token = KL_ARENA_NEW(arena, struct kl_agent_token);
     unsigned char hash[SHA256_DIGEST_LENGTH];
     struct kl_user user;
-    KL_TRY(token != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (token == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_agent_id_of(secret), arena, token, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        return fail_invalid(err);
+    }
+    KL_TRY(rc);
     SHA256((const unsigned char *)secret.ptr, secret.len, hash);
-    KL_TRY(CRYPTO_memcmp(hash, token->hash, sizeof(hash)) == 0 ? KL_OK : fail_invalid(err));
+    if (CRYPTO_memcmp(hash, token->hash, sizeof(hash)) != 0) {
+        return fail_invalid(err);
+    }
     KL_TRY(check_token(t->store, token, arena, &user, err));
     KL_TRY(make_claims(user, &token->agent, arena, &ret->claims, err));
     token->agent.user_role = user.role;
@@ -321,5 +331,9 @@ void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_sl
         return;
     }
     t.used_us = KL_MAX(t.used_us, used_us);
-    (used_us == 0 ? kl_agent_token_remove : kl_agent_token_put)(b, &t);
+    if (used_us == 0) {
+        kl_agent_token_remove(b, &t);
+    } else {
+        kl_agent_token_put(b, &t);
+    }
 }

@@ -447,7 +447,7 @@ enum kl_action {
 };
 /* Checks that the role may perform the action. Otherwise returns KL_E_PERMISSION_DENIED, for most actions with the
  * message that clients expect: "Admin privileges (DBA or System role) required for <area>". */
-enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *err);
+enum kl_rc kl_auth_may(enum kl_role role, enum kl_action action, struct kl_err *err);
 /* Returns KL_E_PERMISSION_DENIED unless the role may create such a table. The service, dba and system roles may create
  * tables, but a SHARED table with access level DBA requires dba or system. */
 enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum kl_access access, struct kl_err *err);

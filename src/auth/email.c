@@ -130,7 +130,9 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     struct kl_user old;
     struct kl_slice holder, old_holder;
     enum kl_rc rc = kl_user_get_in_batch(b, u->id, arena, &old, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     struct kl_slice was = rc == KL_OK ? login_email(&old) : KL_SLICE_NONE, is = login_email(u);
     bool stays = kl_slice_ieq(was, is);
     KL_TRY(find_holder(b, was, arena, &old_holder, err));
@@ -173,7 +175,9 @@ enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n,
     kl_iter_seek_first(it);
     bool is_filled = kl_iter_valid(it);
     KL_TRY(kl_iter_end(it, KL_OK, err));
-    KL_TRY(is_filled ? KL_OK : kl_user_each(s, add_entry, &f, err));
+    if (!is_filled) {
+        KL_TRY(kl_user_each(s, add_entry, &f, err));
+    }
     *ret_n = f.n;
     return KL_OK;
 }

@@ -100,7 +100,9 @@ enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err) {
 
 enum kl_rc kl_auth__revoked_follow(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err) {
     struct record rec = {0};
-    KL_TRY(value.ptr ? decode(id, value, &rec, err) : KL_OK);
+    if (value.ptr) {
+        KL_TRY(decode(id, value, &rec, err));
+    }
     pthread_mutex_lock(&t->lock);
     if (value.ptr) {
         remember(t, rec.format, id, rec.expires_s);

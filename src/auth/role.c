@@ -213,9 +213,12 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
     if (t->type == KL_TABLE_VIEW) {
         return kl_fail(err, KL_E_UNSUPPORTED, "View '%s.%s' cannot be written", t->ns, t->name);
     }
-    enum kl_role least = kl_table_is_for_admins(t) ? KL_ROLE_DBA
-                         : kl_table_is_shared(t)   ? KL_ROLE_SERVICE
-                                                   : KL_ROLE_USER;
+    enum kl_role least = KL_ROLE_USER;
+    if (kl_table_is_for_admins(t)) {
+        least = KL_ROLE_DBA;
+    } else if (kl_table_is_shared(t)) {
+        least = KL_ROLE_SERVICE;
+    }
     return role >= least ? KL_OK : deny(role, t, "write", err);
 }
 

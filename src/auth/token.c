@@ -453,9 +453,10 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
     struct kl_user user;
     KL_TRY(kl_tokens_verify(t, jwt, arena, &claims, err));
     if (claims.kind != kind) {
-        return kind == KL_TOKEN_REFRESH
-                   ? kl_fail(err, KL_E_INVALID_CREDENTIALS, "Refresh endpoint requires a refresh token")
-                   : invalid(err);
+        if (kind == KL_TOKEN_REFRESH) {
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Refresh endpoint requires a refresh token");
+        }
+        return invalid(err);
     }
     enum kl_rc rc = kl_user_get(s, claims.subject, arena, &user, err);
     if (rc == KL_E_NOT_FOUND) {

@@ -51,8 +51,6 @@ struct kl_arena_chunk {
 _Static_assert(sizeof(struct big_block) % 16 == 0, "payload alignment");
 _Static_assert(sizeof(struct kl_arena_chunk) % 16 == 0, "payload alignment");
 
-static char *chunk_start(struct kl_arena_chunk *c) { return (char *)(c + 1); }
-
 static size_t budget_left(const struct kl_arena *a) {
     size_t limit = a->limit ? a->limit : DEFAULT_LIMIT;
     return limit > a->used ? limit - a->used : 0;
@@ -89,7 +87,7 @@ static size_t next_chunk_size(const struct kl_arena *a) {
 
 static void use_chunk(struct kl_arena *a, struct kl_arena_chunk *c) {
     a->head = c;
-    a->cur = chunk_start(c);
+    a->cur = (char *)(c + 1);
     a->end = (char *)c + c->size;
     POISON(a->cur, (size_t)(a->end - a->cur));
 }

@@ -99,7 +99,8 @@ static bool put_special(struct kl_buf *b, double v) {
 static void put_shortest(struct kl_buf *b, double v, bool single) {
     char text[40];
     bool subnormal = fabs(v) < (single ? (double)FLT_MIN : DBL_MIN);
-    int min = subnormal ? 1 : single ? FLT_DIG : DBL_DIG;
+    int normal_digits = single ? FLT_DIG : DBL_DIG;
+    int min = subnormal ? 1 : normal_digits;
     int max = single ? FLT_DECIMAL_DIG : DBL_DECIMAL_DIG;
     locale_t before = uselocale(kl_base__c_locale());
     for (int digits = min; digits <= max; digits++) {

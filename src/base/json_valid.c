@@ -27,12 +27,10 @@ static bool take(struct scan *s, char want) {
 
 static bool is_digit(unsigned char c) { return c >= '0' && c <= '9'; }
 
-static bool is_hex(unsigned char c) { return is_digit(c) || ((c | 32) >= 'a' && (c | 32) <= 'f'); }
-
 static bool escape(struct scan *s) {
     if (take(s, 'u')) {
         for (int i = 0; i < 4; i++, s->p++) {
-            if (s->p == s->end || !is_hex(*s->p)) {
+            if (s->p == s->end || kl_hex_value((char)*s->p) < 0) {
                 return false;
             }
         }

@@ -18,7 +18,14 @@ void kl_utf8_put(struct kl_buf *b, uint32_t code) {
         code = 0xFFFD;
     }
     unsigned char p[4];
-    size_t n = code < 0x80 ? 1 : code < 0x800 ? 2 : code < 0x10000 ? 3 : 4;
+    size_t n = 4;
+    if (code < 0x80) {
+        n = 1;
+    } else if (code < 0x800) {
+        n = 2;
+    } else if (code < 0x10000) {
+        n = 3;
+    }
     static const unsigned char lead[5] = {0, 0, 0xC0, 0xE0, 0xF0};
     for (size_t i = n - 1; i > 0; i--) {
         p[i] = (unsigned char)(0x80 | (code & 0x3F));
@@ -88,7 +95,10 @@ static const char base64_url[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrst
 
 void kl_base64_encode(struct kl_buf *b, struct kl_slice s, bool url_no_pad) {
     const char *alphabet = url_no_pad ? base64_url : base64_standard;
-    size_t last = s.len % 3 == 0 ? 0 : url_no_pad ? s.len % 3 + 1 : 4;
+    size_t last = 0;
+    if (s.len % 3 != 0) {
+        last = url_no_pad ? s.len % 3 + 1 : 4;
+    }
     if (!kl_buf_reserve(b, s.len / 3 * 4 + last)) {
         return;
     }
@@ -283,11 +293,14 @@ void kl_rfc3339(struct kl_buf *b, int64_t wall_us) {
     unsigned second = (unsigned)(of_day / KL_US_PER_SEC), us = (unsigned)(of_day % KL_US_PER_SEC);
     int year, month, day;
     kl_date_to_ymd((int32_t)days, &year, &month, &day);
-    kl_buf_printf(b, "%s%04d-%02d-%02dT%02u:%02u:%02u",
-        year < 0      ? "-"
-        : year > 9999 ? "+"
-                      : "",
-        abs(year), month, day, second / 3600, second / 60 % 60, second % 60);
+    const char *sign = "";
+    if (year < 0) {
+        sign = "-";
+    } else if (year > 9999) {
+        sign = "+";
+    }
+    kl_buf_printf(b, "%s%04d-%02d-%02dT%02u:%02u:%02u", sign, abs(year), month, day, second / 3600, second / 60 % 60,
+        second % 60);
     if (us) {
         kl_buf_printf(b, ".%06u", us);
     }

@@ -27,7 +27,11 @@ locale_t kl_utf8_locale(void); /* Returns the C.UTF-8 locale, or (locale_t)0 if 
 
 /* Returns the value of a hexadecimal digit, or -1 for any other character. */
 static inline int kl_hex_value(char c) {
-    return c >= '0' && c <= '9' ? c - '0' : (c | 32) >= 'a' && (c | 32) <= 'f' ? (c | 32) - 'a' + 10 : -1;
+    if (c >= '0' && c <= '9') {
+        return c - '0';
+    }
+    int lower = c | 32;
+    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 void kl_hex_encode(struct kl_buf *b, struct kl_slice s); /* Appends the bytes of s as lowercase hexadecimal digits. */
 /* Decodes hexadecimal digits and appends the bytes. Returns false if the input is invalid or the buffer is full. */

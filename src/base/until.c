@@ -13,8 +13,10 @@ enum kl_rc kl_until_over(const struct kl_until *u) {
 
 enum kl_rc kl_until_fail(enum kl_rc rc, struct kl_err *err) {
     KL_ASSERT(rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT);
-    return rc == KL_E_CANCELLED ? kl_fail(err, rc, "canceling statement due to user request")
-                                : kl_fail(err, rc, "canceling statement due to statement timeout");
+    if (rc == KL_E_CANCELLED) {
+        return kl_fail(err, rc, "canceling statement due to user request");
+    }
+    return kl_fail(err, rc, "canceling statement due to statement timeout");
 }
 
 enum kl_rc kl_until_check(const struct kl_until *u, struct kl_err *err) {

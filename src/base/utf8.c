@@ -15,7 +15,12 @@ size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code) {
         *code = p[0];
         return 1;
     }
-    size_t width = p[0] >= 0xF0 ? 4 : p[0] >= 0xE0 ? 3 : 2;
+    size_t width = 2;
+    if (p[0] >= 0xF0) {
+        width = 4;
+    } else if (p[0] >= 0xE0) {
+        width = 3;
+    }
     static const uint32_t smallest[5] = {0, 0, 0x80, 0x800, 0x10000};
     if (p[0] < 0xC2 || p[0] > 0xF4 || s.len < width) {
         *code = REPLACEMENT;

@@ -20,9 +20,10 @@ static enum kl_rc copy_member(
     }
     if (m->flag) {
         *m->flag = kind == KL_JSON_TRUE;
-        return kind == KL_JSON_TRUE || kind == KL_JSON_FALSE
-                   ? KL_OK
-                   : kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be true or false", m->name, what);
+        if (kind != KL_JSON_TRUE && kind != KL_JSON_FALSE) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be true or false", m->name, what);
+        }
+        return KL_OK;
     }
     struct kl_slice text = kl_json_text(object, m->name, arena);
     if (text.len == 0) {
@@ -90,9 +91,10 @@ static enum kl_rc read_credentials(
     default:
         KL_TRY(read_object(text, "CREDENTIALS", azure, KL_LEN(azure), false, arena, err));
         c->token += c->token && c->token[0] == '?';
-        return !c->key != !c->token
-                   ? KL_OK
-                   : kl_fail(err, KL_E_INVALID_INPUT, "CREDENTIALS must have \"access_key\" or \"sas_token\"");
+        if (!c->key == !c->token) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "CREDENTIALS must have \"access_key\" or \"sas_token\"");
+        }
+        return KL_OK;
     }
 }
 

@@ -31,7 +31,12 @@
 static enum kl_rc failed(struct kl_err *err, const char *doing) {
     int code = errno;
     bool blocked = code == ENOTDIR || code == ELOOP;
-    enum kl_rc rc = code == ENOENT ? KL_E_NOT_FOUND : blocked ? KL_E_INVALID_INPUT : KL_E_IO;
+    enum kl_rc rc = KL_E_IO;
+    if (code == ENOENT) {
+        rc = KL_E_NOT_FOUND;
+    } else if (blocked) {
+        rc = KL_E_INVALID_INPUT;
+    }
     kl_fail(err, rc, "%s: %s", doing, strerror(code));
     if (blocked) {
         kl_err_hint(err, "a part of the path is no folder; symbolic links are not followed");
@@ -113,7 +118,11 @@ enum purpose { TO_READ, TO_REMOVE, TO_WRITE };
 static enum kl_rc open_parent(
     const struct kl_blob *b, const char *path, enum purpose why, int *ret, const char **ret_name, struct kl_err *err) {
     int fd;
-    KL_TRY((why == TO_READ ? open_any_base : open_base)(b, &fd, err));
+    if (why == TO_READ) {
+        KL_TRY(open_any_base(b, &fd, err));
+    } else {
+        KL_TRY(open_base(b, &fd, err));
+    }
     for (const char *slash; (slash = strchr(path, '/')); path = slash + 1) {
         char part[PART_BYTES];
         snprintf(part, sizeof part, "%.*s", (int)(slash - path), path);

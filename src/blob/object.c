@@ -7,9 +7,10 @@
 static enum kl_rc check_range(
     const struct kl_blob__answer *a, const struct kl_blob_range *range, uint64_t bytes, struct kl_err *err) {
     if (a->status != 206) {
-        return range->offset == 0 && (range->length == 0 || bytes <= range->length)
-                   ? KL_OK
-                   : kl_fail(err, KL_E_IO, "the store does not answer ranges");
+        if (range->offset == 0 && (range->length == 0 || bytes <= range->length)) {
+            return KL_OK;
+        }
+        return kl_fail(err, KL_E_IO, "the store does not answer ranges");
     }
     if (bytes == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the range begins behind its end");

@@ -12,8 +12,10 @@ static enum kl_rc check_text(const char *what, const char *text, size_t max, str
             return kl_fail(err, KL_E_INVALID_INPUT, "%s must have no spaces or special characters", what);
         }
     }
-    return !text || strlen(text) <= max ? KL_OK
-                                        : kl_fail(err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", what, max);
+    if (text && strlen(text) > max) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", what, max);
+    }
+    return KL_OK;
 }
 
 static bool is_loopback(struct kl_slice host) {

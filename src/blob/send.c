@@ -126,10 +126,14 @@ static enum kl_rc refused(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_blob__answer *a, struct kl_err *err) {
     const char *code, *text;
     read_reason(a, &r->arena, &code, &text);
-    enum kl_rc rc = a->status == 404                       ? KL_E_NOT_FOUND
-                    : a->status == 401 || a->status == 403 ? KL_E_PERMISSION_DENIED
-                    : a->status == 416                     ? KL_E_INVALID_INPUT
-                                                           : KL_E_IO;
+    enum kl_rc rc = KL_E_IO;
+    if (a->status == 404) {
+        rc = KL_E_NOT_FOUND;
+    } else if (a->status == 401 || a->status == 403) {
+        rc = KL_E_PERMISSION_DENIED;
+    } else if (a->status == 416) {
+        rc = KL_E_INVALID_INPUT;
+    }
     size_t line = strcspn(text, "\r\n");
     if (tells_secret(b, text) || tells_secret(b, code)) {
         code = "";

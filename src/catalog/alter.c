@@ -507,7 +507,9 @@ static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter
  * since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.declared.enum_type : alter->declared.enum_type;
-    KL_TRY(kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e) ? KL_OK : KL_E_STALE_PLAN);
+    if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e)) {
+        return KL_E_STALE_PLAN;
+    }
     switch (alter->op) {
     case KL_ALTER_ENUM:
         return renew_enum(n, alter, err);
@@ -534,7 +536,10 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_ADD_CHECK:
         return add_check(n, alter, err);
     case KL_ALTER_DROP_CHECK:
-        return (kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key : drop_check)(n, alter, err);
+        if (kl_table_foreign_key(&n->spec, alter->column)) {
+            return change_foreign_key(n, alter, err);
+        }
+        return drop_check(n, alter, err);
     case KL_ALTER_VALIDATE: /* only foreign keys can be NOT VALID */
         return kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key(n, alter, err) : KL_OK;
     case KL_ALTER_ADD_FOREIGN_KEY:

@@ -24,9 +24,10 @@ static void put_record(struct kl_batch *b, enum kl_meta_kind kind, struct kl_sli
 static enum kl_rc check_empty(struct kl_batch *b, struct kl_err *err) {
     struct kl_iter *it = kl_batch_iter(b, &(struct kl_iter_options){.cf = KL_CF_META});
     kl_iter_seek_first(it);
-    enum kl_rc rc = kl_iter_valid(it)
-                        ? kl_fail(err, KL_E_CORRUPT, "The data directory has metadata but no identity record")
-                        : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (kl_iter_valid(it)) {
+        rc = kl_fail(err, KL_E_CORRUPT, "The data directory has metadata but no identity record");
+    }
     return kl_iter_end(it, rc, err);
 }
 
@@ -367,7 +368,9 @@ enum kl_rc kl_cat_reload(struct kl_catalog *c, const struct kl_map *keys, struct
     }
     for (size_t i = 0; i < KL_LEN(loaders); i++) {
         for (size_t it = 0; (e = kl_map_next(keys, &it));) {
-            KL_TRY(e->key[0] == (char)loaders[i].kind ? reload_record(c, &loaders[i], key_of(e), err) : KL_OK);
+            if (e->key[0] == (char)loaders[i].kind) {
+                KL_TRY(reload_record(c, &loaders[i], key_of(e), err));
+            }
         }
     }
     return KL_OK;

@@ -194,11 +194,15 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     struct kl_buf rec;
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
-    KL_TRY(kl_format() < KL_FORMAT_POSTGRES ? check_first_format(spec, err) : KL_OK);
+    if (kl_format() < KL_FORMAT_POSTGRES) {
+        KL_TRY(check_first_format(spec, err));
+    }
     if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
     }
-    KL_TRY(spec->options.history_seconds > 0 ? kl_format_need(KL_FORMAT_AGENTS, "HISTORY", err) : KL_OK);
+    if (spec->options.history_seconds > 0) {
+        KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "HISTORY", err));
+    }
     KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {
@@ -329,8 +333,9 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
             err, KL_E_EXISTS, "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     for (size_t i = 0; i < def->n_cols; i++) {
-        KL_TRY(kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].declared.enum_type) ? KL_OK
-                                                                                                 : KL_E_STALE_PLAN);
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].declared.enum_type)) {
+            return KL_E_STALE_PLAN;
+        }
     }
     return check_columns(def, err);
 }

@@ -79,7 +79,9 @@ const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_tabl
 enum kl_rc kl_catalog__name_key(
     struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err) {
     const char *usual = kl_catalog__compose_name(spec->name, KL_SLICE_NONE, "pkey", 0, arena);
-    KL_TRY(name.len > 0 ? kl_name_check("constraint", name, err) : KL_OK);
+    if (name.len > 0) {
+        KL_TRY(kl_name_check("constraint", name, err));
+    }
     spec->has_pk_name = name.len > 0 && !kl_slice_eq(name, kl_slice_str(usual));
     spec->pk_name = spec->has_pk_name ? kl_catalog__text(arena, name) : usual;
     return spec->pk_name ? KL_OK : kl_catalog__too_large(err);

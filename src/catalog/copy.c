@@ -122,7 +122,9 @@ static enum kl_rc copy_table(
         indexes[i].id = spec->id + 1 + (uint32_t)i;
         if (strcmp(spec->name, t->name) != 0) {
             indexes[i].name = rename_index(kl_catalog__base(c), t, spec, t->indexes[i].name, arena);
-            KL_TRY(indexes[i].name != NULL ? KL_OK : kl_catalog__too_large(err));
+            if (indexes[i].name == NULL) {
+                return kl_catalog__too_large(err);
+            }
         }
     }
     spec->n_indexes = t->n_indexes;

@@ -3,7 +3,13 @@
 #include "types/pg_type.h"
 
 int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t) {
-    return KL_MIN(s->max, t.id == KL_T_SMALLINT ? INT16_MAX : t.id == KL_T_INT ? INT32_MAX : INT64_MAX);
+    int64_t type_max = INT64_MAX;
+    if (t.id == KL_T_SMALLINT) {
+        type_max = INT16_MAX;
+    } else if (t.id == KL_T_INT) {
+        type_max = INT32_MAX;
+    }
+    return KL_MIN(s->max, type_max);
 }
 
 static enum kl_rc fit_text(const struct kl_declared *d, struct kl_val *v, struct kl_err *err) {

@@ -58,7 +58,9 @@ static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice space, c
     const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), space);
     size_t before = ns->enums ? ns->enums->n : 0, n = 0;
     struct kl_enum *all = KL_ARENA_ARRAY(arena, struct kl_enum, before + 1);
-    KL_TRY(all ? KL_OK : kl_catalog__too_large(err));
+    if (!all) {
+        return kl_catalog__too_large(err);
+    }
     for (size_t i = 0; i < before; i++) {
         const struct kl_enum *e = was && strcmp(ns->enums->all[i].name, was->name) == 0 ? is : &ns->enums->all[i];
         if (e) {
@@ -126,7 +128,9 @@ static enum kl_rc renew_columns(
     const struct kl_cat *cat = kl_catalog__draft(c);
     const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = was, .declared.enum_type = is};
     for (size_t i = 0; i < cat->n_tables; i++) {
-        KL_TRY(kl_table_enum_col(cat->by_id[i], was) >= 0 ? alter_table(c, cat->by_id[i], &alter, now_us, err) : KL_OK);
+        if (kl_table_enum_col(cat->by_id[i], was) >= 0) {
+            KL_TRY(alter_table(c, cat->by_id[i], &alter, now_us, err));
+        }
     }
     return KL_OK;
 }
@@ -147,9 +151,10 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
 
 static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     KL_TRY(kl_name_check("type", name, err));
-    return kl_cat_enum(kl_catalog__base(c), ns, name)
-               ? kl_fail(err, KL_E_EXISTS, "type \"%.*s\" already exists", KL_FMT(name))
-               : KL_OK;
+    if (kl_cat_enum(kl_catalog__base(c), ns, name)) {
+        return kl_fail(err, KL_E_EXISTS, "type \"%.*s\" already exists", KL_FMT(name));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, struct kl_err *err) {
@@ -157,9 +162,10 @@ static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, st
         return kl_fail(err, KL_E_INVALID_SQL, "invalid enum label \"%.*s\": Labels must be %d bytes or less",
             KL_FMT(kl_utf8_cut(kl_slice_str(label), 100)), KL_ENUM_LABEL_BYTES);
     }
-    return kl_enum_position(e, kl_slice_str(label)) >= 0
-               ? kl_fail(err, KL_E_EXISTS, "enum label \"%s\" already exists", label)
-               : KL_OK;
+    if (kl_enum_position(e, kl_slice_str(label)) >= 0) {
+        return kl_fail(err, KL_E_EXISTS, "enum label \"%s\" already exists", label);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t *ret, struct kl_err *err) {
@@ -188,7 +194,10 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
     }
     e->ns = kl_cat_namespace(kl_catalog__base(c), x->ns)->name;
     e->name = kl_catalog__text(arena, x->name);
-    KL_TRY(e->name ? kl_cat_take_ids(c, 1, &e->id, err) : kl_catalog__too_large(err));
+    if (!e->name) {
+        return kl_catalog__too_large(err);
+    }
+    KL_TRY(kl_cat_take_ids(c, 1, &e->id, err));
     return replace_in_list(c, x->ns, NULL, e, arena, err);
 }
 
@@ -202,7 +211,9 @@ static enum kl_rc alter_enum(
     }
     if (x->op == KL_ENUM_ADD_VALUE) {
         KL_TRY(check_new_label(e, x->label, err));
-        KL_TRY(x->other ? find_label(e, x->other, &at, err) : KL_OK);
+        if (x->other) {
+            KL_TRY(find_label(e, x->other, &at, err));
+        }
         return insert_label(e, x->other && !x->before ? at + 1 : at, x->label, err);
     }
     KL_TRY(find_label(e, x->label, &at, err));
@@ -236,7 +247,9 @@ static enum kl_rc change_enum(
         return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
     }
     const struct kl_enum *was = kl_enum_dup(found, arena); /* copied, because replacing the list can free `found` */
-    KL_TRY(was ? KL_OK : kl_catalog__too_large(err));
+    if (!was) {
+        return kl_catalog__too_large(err);
+    }
     if (x->op == KL_ENUM_DROP) {
         KL_TRY(drop_columns(c, was, x->cascade, now_us, err));
         return replace_in_list(c, x->ns, was, NULL, arena, err);

@@ -68,13 +68,22 @@ enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, 
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->ns));
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->name));
     uint64_t n = kl_read_varint(r);
-    KL_TRY(n <= KL_ENUM_LABELS_MAX && !r->failed ? KL_OK : KL_E_CORRUPT);
+    if (n > KL_ENUM_LABELS_MAX || r->failed) {
+        return KL_E_CORRUPT;
+    }
     ret->labels = KL_ARENA_ARRAY(arena, const char *, n + 1);
-    KL_TRY(ret->labels ? KL_OK : KL_E_TOO_LARGE);
+    if (!ret->labels) {
+        return KL_E_TOO_LARGE;
+    }
     for (ret->n_labels = 0; ret->n_labels < n; ret->n_labels++) {
         struct kl_slice s = kl_read_lstr(r);
-        KL_TRY(r->failed || s.len > KL_ENUM_LABEL_BYTES || (s.len && memchr(s.ptr, 0, s.len)) ? KL_E_CORRUPT : KL_OK);
-        KL_TRY((ret->labels[ret->n_labels] = kl_arena_dup(arena, s).ptr) ? KL_OK : KL_E_TOO_LARGE);
+        if (r->failed || s.len > KL_ENUM_LABEL_BYTES || (s.len && memchr(s.ptr, 0, s.len))) {
+            return KL_E_CORRUPT;
+        }
+        ret->labels[ret->n_labels] = kl_arena_dup(arena, s).ptr;
+        if (!ret->labels[ret->n_labels]) {
+            return KL_E_TOO_LARGE;
+        }
     }
     return KL_OK;
 }
@@ -112,9 +121,13 @@ static enum kl_rc decode_list(struct kl_enums *list) {
     struct kl_reader r;
     kl_reader_init(&r, list->record);
     uint64_t n = kl_read_varint(&r);
-    KL_TRY(n > 0 && n <= KL_ENUMS_MAX ? KL_OK : KL_E_CORRUPT);
+    if (n == 0 || n > KL_ENUMS_MAX) {
+        return KL_E_CORRUPT;
+    }
     list->all = KL_ARENA_ARRAY(&list->arena, struct kl_enum, n);
-    KL_TRY(list->all ? KL_OK : KL_E_TOO_LARGE);
+    if (!list->all) {
+        return KL_E_TOO_LARGE;
+    }
     for (; list->n < n; list->n++) {
         list->all[list->n].id = kl_read_le32(&r);
         KL_TRY(kl_catalog__enum_decode(&r, &list->arena, &list->all[list->n]));

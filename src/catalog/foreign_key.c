@@ -163,9 +163,12 @@ static enum kl_rc name_key(const struct kl_cat *cat, const struct kl_table *chil
     for (size_t i = 0; i < def->n_cols; i++) {
         kl_buf_printf(&columns, "%s%s", i ? "_" : "", child->cols[kl_table_col(child, def->cols[i])].name);
     }
-    KL_TRY(def->name.len > 0 ? kl_catalog__check_constraint_name(child, def->name, err) : KL_OK);
-    *ret = def->name.len > 0 ? kl_catalog__text(arena, def->name)
-                             : kl_catalog__make_name(cat, child, kl_buf_view(&columns), "fkey", arena);
+    if (def->name.len > 0) {
+        KL_TRY(kl_catalog__check_constraint_name(child, def->name, err));
+        *ret = kl_catalog__text(arena, def->name);
+    } else {
+        *ret = kl_catalog__make_name(cat, child, kl_buf_view(&columns), "fkey", arena);
+    }
     return *ret ? KL_OK : kl_catalog__too_large(err);
 }
 
@@ -271,10 +274,14 @@ enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_ta
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         const struct kl_foreign_key *key = &t->foreign_keys[i];
         struct kl_table *parent = is_named(t, key->parent) ? t : find_table(cat, key->parent);
-        KL_TRY(parent ? check_link(t, parent, key, err) : KL_OK); /* none: it is being renamed or dropped */
+        if (parent) { /* the parent is missing while it is being renamed or dropped */
+            KL_TRY(check_link(t, parent, key, err));
+        }
     }
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
-        KL_TRY(r.child->id != t->id ? check_link(r.child, t, r.key, err) : KL_OK);
+        if (r.child->id != t->id) {
+            KL_TRY(check_link(r.child, t, r.key, err));
+        }
     }
     return KL_OK;
 }
@@ -338,7 +345,9 @@ static enum kl_rc relink(struct kl_catalog *c, const struct kl_table *was, const
     struct kl_cat *draft = kl_catalog__draft(c);
     bool moved = !is || !is_named(is, (struct kl_qualified){was->ns, was->name});
     for (size_t i = 0; moved && was->n_children > 0 && i < draft->n_tables; i++) {
-        KL_TRY(references(draft->by_id[i], was) ? follow_parent(c, draft->by_id[i], was, is, err) : KL_OK);
+        if (references(draft->by_id[i], was)) {
+            KL_TRY(follow_parent(c, draft->by_id[i], was, is, err));
+        }
     }
     if (!moved && was->n_foreign_keys == is->n_foreign_keys) {
         return KL_OK;

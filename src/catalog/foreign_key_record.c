@@ -70,7 +70,9 @@ static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct
         .not_valid = flags & NOT_VALID};
     for (key->n_cols = 0; key->n_cols < n; key->n_cols++) {
         uint64_t own = kl_read_varint(r), parent = kl_read_varint(r);
-        KL_TRY(own <= UINT32_MAX && parent <= UINT32_MAX ? KL_OK : KL_E_CORRUPT);
+        if (own > UINT32_MAX || parent > UINT32_MAX) {
+            return KL_E_CORRUPT;
+        }
         key->column_ids[key->n_cols] = (uint32_t)own;
         key->parent_column_ids[key->n_cols] = (uint32_t)parent;
     }
@@ -79,16 +81,24 @@ static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct
 
 enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t) {
     uint64_t n = kl_read_varint(r);
-    KL_TRY(n <= KL_FOREIGN_KEYS_MAX && kl_table_is_stored(t) ? KL_OK : KL_E_CORRUPT);
+    if (n > KL_FOREIGN_KEYS_MAX || !kl_table_is_stored(t)) {
+        return KL_E_CORRUPT;
+    }
     t->foreign_keys = KL_ARENA_ARRAY(&t->arena, struct kl_foreign_key, n + 1);
-    KL_TRY(t->foreign_keys ? KL_OK : KL_E_TOO_LARGE);
+    if (!t->foreign_keys) {
+        return KL_E_TOO_LARGE;
+    }
     for (; t->n_foreign_keys < n; t->n_foreign_keys++) {
         KL_TRY(decode_key(r, &t->arena, &t->foreign_keys[t->n_foreign_keys]));
     }
     n = kl_read_varint(r);
-    KL_TRY(n <= (size_t)(r->end - r->ptr) && n + t->n_foreign_keys > 0 ? KL_OK : KL_E_CORRUPT);
+    if (n > (size_t)(r->end - r->ptr) || n + t->n_foreign_keys == 0) {
+        return KL_E_CORRUPT;
+    }
     struct kl_qualified *children = KL_ARENA_ARRAY(&t->arena, struct kl_qualified, n + 1);
-    KL_TRY(children ? KL_OK : KL_E_TOO_LARGE);
+    if (!children) {
+        return KL_E_TOO_LARGE;
+    }
     for (t->children = children; t->n_children < n; t->n_children++) {
         KL_TRY(decode_qualified(r, &t->arena, &children[t->n_children]));
     }

@@ -70,7 +70,9 @@ static enum kl_rc merge_namespaces(const struct merge *m) {
     }
     for (size_t i = 0; i < m->own->n_ns; i++) {
         struct kl_slice name = kl_slice_str(m->own->ns[i]->pub.name);
-        KL_TRY(kl_cat_namespace(m->base, name) == NULL ? merge_namespace(m, name) : KL_OK);
+        if (kl_cat_namespace(m->base, name) == NULL) {
+            KL_TRY(merge_namespace(m, name));
+        }
     }
     return KL_OK;
 }

@@ -70,7 +70,10 @@ int kl_catalog__name_cmp(const char *a, struct kl_slice b) {
     while (i < b.len && a[i] != '\0' && fold(a[i]) == fold(b.ptr[i])) {
         i++;
     }
-    return i == b.len ? a[i] != '\0' : a[i] == '\0' ? -1 : fold(a[i]) - fold(b.ptr[i]);
+    if (i == b.len) {
+        return a[i] != '\0';
+    }
+    return a[i] == '\0' ? -1 : fold(a[i]) - fold(b.ptr[i]);
 }
 
 enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *err) {
@@ -84,9 +87,10 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
         return kl_fail(err, KL_E_INVALID_SQL, "Column name '%.*s' is reserved and cannot be used", KL_FMT(name));
     }
     if (strcmp(what, "column") == 0) {
-        return name.ptr[0] == '_'
-                   ? kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)")
-                   : check_text(name, err);
+        if (name.ptr[0] == '_') {
+            return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)");
+        }
+        return check_text(name, err);
     }
     if (is_digit(name.ptr[0])) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with a number");

@@ -124,7 +124,10 @@ const struct kl_namespace *kl_cat_namespace(const struct kl_cat *cat, struct kl_
 
 struct kl_slice kl_cat_resolve_namespace(const struct kl_cat *cat, struct kl_slice written) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, written);
-    return ns != NULL ? kl_slice_str(ns->name) : kl_slice_ieq_str(written, "public") ? KL_S("default") : written;
+    if (ns != NULL) {
+        return kl_slice_str(ns->name);
+    }
+    return kl_slice_ieq_str(written, "public") ? KL_S("default") : written;
 }
 
 const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns) {

@@ -179,13 +179,6 @@ static enum kl_rc store(struct kl_catalog *c, const struct kl_storage *s, struct
     return rc;
 }
 
-static enum kl_rc check_all(const struct kl_storage *s, struct kl_err *err) {
-    KL_TRY(check_type(s->type, err));
-    KL_TRY(check_lengths(s, err));
-    KL_TRY(check_object("Credentials", s->credentials, err));
-    return check_object("CONFIG", s->config, err);
-}
-
 enum kl_rc kl_cat_put_storage(
     struct kl_catalog *c, const struct kl_storage *given, bool replace, int64_t now_us, struct kl_err *err) {
     const struct kl_cat *base = kl_catalog__base(c);
@@ -208,7 +201,10 @@ enum kl_rc kl_cat_put_storage(
     }
     s.name = s.name ? s.name : s.id;
     s.base_directory = s.base_directory ? s.base_directory : "";
-    KL_TRY(check_all(&s, err));
+    KL_TRY(check_type(s.type, err));
+    KL_TRY(check_lengths(&s, err));
+    KL_TRY(check_object("Credentials", s.credentials, err));
+    KL_TRY(check_object("CONFIG", s.config, err));
     struct kl_buf shared, user;
     kl_buf_init(&shared, TEMPLATE_MAX * 2);
     kl_buf_init(&user, TEMPLATE_MAX * 2);

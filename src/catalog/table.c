@@ -69,7 +69,15 @@ void kl_table_unref(struct kl_table *t) {
 }
 
 const char *kl_index_method_name(enum kl_index_method m) {
-    return m == KL_INDEX_HNSW ? "hnsw" : m == KL_INDEX_TEXT ? "text" : "btree";
+    switch (m) {
+    case KL_INDEX_HNSW:
+        return "hnsw";
+    case KL_INDEX_TEXT:
+        return "text";
+    case KL_INDEX_BTREE:
+        break;
+    }
+    return "btree";
 }
 
 static const char *const metrics[] = {[KL_METRIC_COSINE] = "cosine", [KL_METRIC_L2] = "l2", [KL_METRIC_DOT] = "dot"};
@@ -188,7 +196,15 @@ enum kl_rc kl_table_get(
 }
 
 const char *kl_on_erase_name(enum kl_on_erase e) {
-    return e == KL_ON_ERASE_DELETE ? "DELETE" : e == KL_ON_ERASE_SET_NULL ? "SET NULL" : "KEEP";
+    switch (e) {
+    case KL_ON_ERASE_DELETE:
+        return "DELETE";
+    case KL_ON_ERASE_SET_NULL:
+        return "SET NULL";
+    case KL_ON_ERASE_KEEP:
+        break;
+    }
+    return "KEEP";
 }
 
 int kl_table_owner_col(const struct kl_table *t) {

@@ -123,7 +123,10 @@ static int run(struct kl_cli *cli) {
         return code;
     }
     ok = kl_cli__end_transaction(cli) && ok;
-    return kl_cli__interrupted() ? EXIT_INTERRUPTED : ok ? 0 : 1;
+    if (kl_cli__interrupted()) {
+        return EXIT_INTERRUPTED;
+    }
+    return ok ? 0 : 1;
 }
 
 int kl_cli_main(int argc, char **argv) {

@@ -207,10 +207,13 @@ static bool info(struct kl_cli *cli, struct kl_slice rest) {
     kl_buf_printf(&out, "Client     kalam %s\n", KL_VERSION);
     kl_buf_printf(&out, "User       %s%s%s\n", cli->user ? kl_cli__user_name(cli, cli->user) : "unknown",
         cli->role ? ", role " : "", cli->role ? cli->role : "");
-    kl_buf_printf(&out, "Login      %s\n",
-        cli->local_token ? "local root token"
-        : cli->o.user    ? "password"
-                         : "access token");
+    const char *login = "access token";
+    if (cli->local_token) {
+        login = "local root token";
+    } else if (cli->o.user != NULL) {
+        login = "password";
+    }
+    kl_buf_printf(&out, "Login      %s\n", login);
     kl_buf_printf(&out, "Namespace  %s\n", cli->namespace_id ? cli->namespace_id : "default");
     kl_buf_printf(&out, "Format     %s\n", kl_cli__format_name(cli->format));
     kl_buf_printf(&out, "Timing     %s\n", cli->timing ? "on" : "off");

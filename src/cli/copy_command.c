@@ -198,7 +198,10 @@ static struct kl_slice without_end(struct kl_slice sql) {
 static bool is_standard(struct kl_slice text) {
     enum kl_copy_way way;
     size_t at = find_way(text, &way);
-    struct kl_slice rest = kl_slice_from(text, at == SIZE_MAX ? text.len : at + (way == KL_COPY_IMPORT ? 4 : 2));
+    if (at == SIZE_MAX) {
+        return false;
+    }
+    struct kl_slice rest = kl_slice_from(text, at + (way == KL_COPY_IMPORT ? 4 : 2));
     bool quoted;
     kl_autofree char *word = take_token(&rest, &quoted);
     return !quoted && strcasecmp(word, way == KL_COPY_IMPORT ? "stdin" : "stdout") == 0;

@@ -49,7 +49,10 @@ static uint8_t point_type(struct kl_slice text) {
         return KL_T_DATE;
     }
     bool zone = memchr(rest.ptr, '+', rest.len) || memchr(rest.ptr, '-', rest.len) || memchr(rest.ptr, 'Z', rest.len);
-    return rest.len < 6 ? KL_T_TEXT : zone ? KL_T_DATETIME : KL_T_TIMESTAMP;
+    if (rest.len < 6) {
+        return KL_T_TEXT;
+    }
+    return zone ? KL_T_DATETIME : KL_T_TIMESTAMP;
 }
 
 /* Returns the type that a cell appears to have, based on its syntax alone. The caller checks that the value parses. */

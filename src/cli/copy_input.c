@@ -18,8 +18,10 @@ static enum kl_rc unpack(struct kl_copy_file *f, ssize_t *ret, struct kl_err *er
     *ret = gzread(f->packed, f->piece, PIECE);
     const char *why = gzerror(f->packed, &code);
     bool cut = code == Z_BUF_ERROR; /* the file ends in the middle of the gzip stream */
-    return *ret < 0 || cut ? kl_fail(err, KL_E_IO, "%s: %s", f->in.name, cut ? "the packed file is not whole" : why)
-                           : KL_OK;
+    if (*ret < 0 || cut) {
+        return kl_fail(err, KL_E_IO, "%s: %s", f->in.name, cut ? "the packed file is not whole" : why);
+    }
+    return KL_OK;
 }
 
 /* Adds the `n` bytes just read to the input; 0 bytes mark the end. A byte order mark at the start of the file selects
@@ -93,7 +95,11 @@ enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_
         .size = -1,
         .piece = kl_xmalloc(PIECE)};
     KL_TRY(kl_copy_decode_from(&ret->in, encoding, err));
-    KL_TRY(kl_url_is_web(path) ? open_url(path, ret, err) : open_file(path, ret, err));
+    if (kl_url_is_web(path)) {
+        KL_TRY(open_url(path, ret, err));
+    } else {
+        KL_TRY(open_file(path, ret, err));
+    }
     enum kl_rc rc = kl_copy_more(&ret->in, err);
     kl_copy_skip_mark(&ret->in);
     return rc == KL_E_END ? KL_OK : rc;
@@ -149,8 +155,13 @@ enum kl_rc kl_copy__keep(const char *path, int *ret_fd, struct kl_err *err) {
 }
 
 int kl_copy__percent(const struct kl_copy_file *f) {
-    uint64_t at = f->packed != NULL       ? (uint64_t)gzoffset(f->packed)
-                  : f->in.decoder != NULL ? f->n_read
-                                          : f->in.passed + f->in.at;
+    uint64_t at;
+    if (f->packed != NULL) {
+        at = (uint64_t)gzoffset(f->packed);
+    } else if (f->in.decoder != NULL) {
+        at = f->n_read;
+    } else {
+        at = f->in.passed + f->in.at;
+    }
     return f->size > 0 ? (int)KL_MIN(at * 100 / (uint64_t)f->size, (uint64_t)100) : -1;
 }

@@ -156,7 +156,14 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
                  unique = json_is_true(kl_cli__cell_of(all, row, "is_unique"));
             const char *method = text(all, row, "method");
             bool plain = *method == '\0' || strcmp(method, "btree") == 0;
-            const char *kind = primary ? "primary key" : unique ? "unique" : plain ? "index" : method;
+            const char *kind = method;
+            if (primary) {
+                kind = "primary key";
+            } else if (unique) {
+                kind = "unique";
+            } else if (plain) {
+                kind = "index";
+            }
             json_array_append_new(
                 m.rows, json_pack("[s, s, s]", text(all, row, "index_name"), kind, text(all, row, "columns")));
         }

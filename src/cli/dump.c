@@ -318,8 +318,11 @@ static void put_topics(struct kl_dump *d) {
         KL_DUMP_EACH_ROW(&d->topics, i, row) {
             const char *id = kl_dump__text(&d->topics, row, "topic_id"), *dot = strchr(id, '.');
             char *space = kl_xprintf("%.*s", dot != NULL ? (int)(dot - id) : 0, id);
-            if (kl_dump__wants(d, space)) {
-                (sources ? put_sources : put_topic)(d, row);
+            bool included = kl_dump__wants(d, space);
+            if (included && sources) {
+                put_sources(d, row);
+            } else if (included) {
+                put_topic(d, row);
             }
             free(space);
         }

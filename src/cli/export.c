@@ -66,7 +66,8 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
 /* Appends a row as a line of CSV, TSV or PostgreSQL's text format. */
 static void put_line(struct export *x, const json_t *row, char delimiter) {
     bool plain = x->o->format == KL_COPY_TEXT;
-    const char *null_text = x->o->null_text != NULL ? x->o->null_text : plain ? "\\N" : "";
+    const char *default_null = plain ? "\\N" : "";
+    const char *null_text = x->o->null_text != NULL ? x->o->null_text : default_null;
     struct kl_buf text;
     kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
     for (size_t i = 0; i < x->pages.columns.n; i++) {
@@ -116,7 +117,9 @@ static void put_json_cell(struct kl_buf *out, const json_t *cell, struct kl_type
 
 static void put_object(struct export *x, const json_t *row) {
     bool lines = x->o->format == KL_COPY_JSONL;
-    kl_buf_puts(&x->out, lines ? "" : x->pages.n_rows == 1 ? "[\n" : ",\n");
+    if (!lines) {
+        kl_buf_puts(&x->out, x->pages.n_rows == 1 ? "[\n" : ",\n");
+    }
     for (size_t i = 0; i < x->pages.columns.n; i++) {
         kl_buf_putc(&x->out, i > 0 ? ',' : '{');
         kl_json_str(&x->out, kl_slice_str(x->pages.columns.all[i].name));
@@ -130,9 +133,12 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
     if (x->out.failed) {
         return kl_fail(err, KL_E_TOO_LARGE, "a row is too large to be written");
     }
-    size_t written = x->out.len == 0     ? 0
-                     : x->packed != NULL ? gzfwrite(x->out.data, 1, x->out.len, x->packed)
-                                         : fwrite(x->out.data, 1, x->out.len, x->file);
+    size_t written = 0;
+    if (x->out.len > 0 && x->packed != NULL) {
+        written = gzfwrite(x->out.data, 1, x->out.len, x->packed);
+    } else if (x->out.len > 0) {
+        written = fwrite(x->out.data, 1, x->out.len, x->file);
+    }
     bool ok = written == x->out.len;
     kl_buf_clear(&x->out);
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
@@ -142,7 +148,10 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
 static enum kl_rc write_texts(struct export *x, const char *path, struct kl_err *err) {
     enum kl_copy_format format = x->o->format;
     bool lines = format != KL_COPY_JSON && format != KL_COPY_JSONL;
-    char delimiter = x->o->delimiter ? x->o->delimiter : format == KL_COPY_CSV ? ',' : '\t';
+    char delimiter = x->o->delimiter;
+    if (delimiter == '\0') {
+        delimiter = format == KL_COPY_CSV ? ',' : '\t';
+    }
     const json_t *row;
     enum kl_rc rc;
     for (size_t i = 0; lines && !x->o->no_header && i < x->pages.columns.n; i++) {

@@ -31,7 +31,10 @@ static size_t call_length(const struct kl_slice *t) {
     if (!kl_slice_ieq_str(t[0], "file") || !is_punct(t[1], '(') || !is_quoted(t[2])) {
         return 0;
     }
-    return is_punct(t[3], ')') ? 4 : is_punct(t[3], ',') && is_quoted(t[4]) && is_punct(t[5], ')') ? 6 : 0;
+    if (is_punct(t[3], ')')) {
+        return 4;
+    }
+    return is_punct(t[3], ',') && is_quoted(t[4]) && is_punct(t[5], ')') ? 6 : 0;
 }
 
 static void add_file(struct kl_cli_files *f, const struct kl_slice *t, size_t len) {

@@ -186,7 +186,13 @@ static void wide_row(struct grid *g, const struct cell *row) {
         bool right = row != NULL && column->right;
         kl_buf_puts(g->out, "│ ");
         kl_cli__pad(g->out, right ? column->width - shown : 0);
-        put_text(g, text, column->width, row == NULL ? "\x1b[1m" : row[c].null ? "\x1b[2m" : NULL);
+        const char *color = NULL;
+        if (row == NULL) {
+            color = "\x1b[1m";
+        } else if (row[c].null) {
+            color = "\x1b[2m";
+        }
+        put_text(g, text, column->width, color);
         kl_cli__pad(g->out, right ? 0 : column->width - shown);
         kl_buf_putc(g->out, ' ');
     }

@@ -227,7 +227,9 @@ static enum kl_rc read_names(struct import *m, const struct kl_copy_columns *tab
         return read_parquet_names(m, err);
     }
     const char *encoding = NULL;
-    KL_TRY(m->o->encoding != NULL ? kl_copy_encoding(kl_slice_str(m->o->encoding), &encoding, err) : KL_OK);
+    if (m->o->encoding != NULL) {
+        KL_TRY(kl_copy_encoding(kl_slice_str(m->o->encoding), &encoding, err));
+    }
     if (m->o->data.ptr != NULL) {
         m->file = (struct kl_copy_file){.fd = -1, .size = (int64_t)m->o->data.len};
         kl_copy_open_text(m->o->data, m->o->script != NULL ? m->o->script : "standard input", m->o->line, &m->file.in);
@@ -237,8 +239,10 @@ static enum kl_rc read_names(struct import *m, const struct kl_copy_columns *tab
     m->reader.delimiter = m->o->delimiter != '\0' ? m->o->delimiter : m->reader.delimiter;
     m->reader.null_text = m->o->null_text != NULL ? m->o->null_text : m->reader.null_text;
     m->reader.names = &m->names;
-    if (!is_json(m)) {
-        KL_TRY(m->o->no_header ? use_names(m, table, err) : read_header(m, err));
+    if (!is_json(m) && m->o->no_header) {
+        KL_TRY(use_names(m, table, err));
+    } else if (!is_json(m)) {
+        KL_TRY(read_header(m, err));
     }
     return read_sample(m, err);
 }

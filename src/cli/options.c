@@ -247,18 +247,21 @@ static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
 }
 
 static enum kl_rc parse_limit(const char *name, const char *of, int64_t *ret, struct kl_err *err) {
-    return kl_parse_i64(kl_slice_str(optarg), ret) && *ret > 0
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number of %s, not \"%s\"", name, of, optarg);
+    if (!kl_parse_i64(kl_slice_str(optarg), ret) || *ret <= 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number of %s, not \"%s\"", name, of, optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc parse_from(const char **ret, struct kl_err *err) {
     int64_t offset;
     *ret = optarg;
-    return strcmp(optarg, "earliest") == 0 || strcmp(optarg, "latest") == 0 ||
-                   (optarg[0] >= '0' && optarg[0] <= '9' && kl_parse_i64(kl_slice_str(optarg), &offset))
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--from is earliest, latest or an offset, not \"%s\"", optarg);
+    bool valid = strcmp(optarg, "earliest") == 0 || strcmp(optarg, "latest") == 0 ||
+                 (optarg[0] >= '0' && optarg[0] <= '9' && kl_parse_i64(kl_slice_str(optarg), &offset));
+    if (!valid) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--from is earliest, latest or an offset, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc add_run(struct kl_cli_options *o, bool is_file, struct kl_err *err) {
@@ -301,27 +304,31 @@ bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
 
 static enum kl_rc parse_copy_format(struct kl_copy_options *c, struct kl_err *err) {
     c->format_given = true;
-    return kl_cli__copy_format(optarg, &c->format) && strchr(optarg, '.') == NULL
-               ? KL_OK
-               : kl_fail(
-                     err, KL_E_INVALID_INPUT, "--format is csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
+    if (!kl_cli__copy_format(optarg, &c->format) || strchr(optarg, '.') != NULL) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "--format is csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc parse_create(const char **ret, struct kl_err *err) {
     static const char *const names[] = {"shared", "user", NULL};
     int at;
     *ret = optarg;
-    return find_name(names, optarg, &at)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--create is shared or user, not \"%s\"", optarg);
+    if (!find_name(names, optarg, &at)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--create is shared or user, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc parse_delimiter(char *ret, struct kl_err *err) {
     bool tab = strcmp(optarg, "\\t") == 0;
     *ret = tab ? '\t' : optarg[0];
-    return tab || (strlen(optarg) == 1 && strchr("\"\n\r", optarg[0]) == NULL)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--delimiter is one character, not \"%s\"", optarg);
+    bool valid = tab || (strlen(optarg) == 1 && strchr("\"\n\r", optarg[0]) == NULL);
+    if (!valid) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--delimiter is one character, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 /* Applies an option that is specific to import and export. */
@@ -340,10 +347,10 @@ static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct 
         return KL_OK;
     case OPT_CONTINUE:
         c->resume = optarg;
-        return strlen(optarg) <= 32 && strspn(optarg, "0123456789abcdef-") == strlen(optarg)
-                   ? KL_OK
-                   : kl_fail(
-                         err, KL_E_INVALID_INPUT, "--continue wants what the import has printed, not \"%s\"", optarg);
+        if (strlen(optarg) > 32 || strspn(optarg, "0123456789abcdef-") != strlen(optarg)) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "--continue wants what the import has printed, not \"%s\"", optarg);
+        }
+        return KL_OK;
     case OPT_DELIMITER:
         return parse_delimiter(&c->delimiter, err);
     case OPT_ENCODING:
@@ -370,21 +377,25 @@ static enum kl_rc parse_format(struct kl_cli_options *o, struct kl_err *err) {
     if (o->types.wanted) {
         bool known = find_name(types, optarg, &at);
         o->types.format = (enum kl_types_format)at;
-        return known ? KL_OK
-                     : kl_fail(err, KL_E_INVALID_INPUT, "--format is ts, drizzle or json-schema, not \"%s\"", optarg);
+        if (!known) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "--format is ts, drizzle or json-schema, not \"%s\"", optarg);
+        }
+        return KL_OK;
     }
-    return kl_cli__format_parse(optarg, &o->format)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--format is table, json, jsonl or csv, not \"%s\"", optarg);
+    if (!kl_cli__format_parse(optarg, &o->format)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--format is table, json, jsonl or csv, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc parse_bigint(const char **ret, struct kl_err *err) {
     static const char *const names[] = {"string", "bigint", "number", NULL};
     int at;
     *ret = optarg;
-    return find_name(names, optarg, &at)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--bigint is string, bigint or number, not \"%s\"", optarg);
+    if (!find_name(names, optarg, &at)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--bigint is string, bigint or number, not \"%s\"", optarg);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc add_queries(struct kl_types_options *t, struct kl_err *err) {
@@ -575,10 +586,12 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
     bool words = c->create || c->yes || c->owner || c->skip_existing || c->resume || c->delimiter || c->null_text ||
                  c->encoding || c->no_header;
     if (c->way == KL_COPY_NOTHING || c->way == KL_COPY_DUMP) {
-        return words ? kl_fail(err, KL_E_INVALID_INPUT,
-                           "--create, --yes, --as, --skip-existing, --continue, --delimiter, --encoding, "
-                           "--null and --no-header are for kalam import and export")
-                     : KL_OK;
+        if (words) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "--create, --yes, --as, --skip-existing, --continue, --delimiter, --encoding, "
+                "--null and --no-header are for kalam import and export");
+        }
+        return KL_OK;
     }
     if (c->way == KL_COPY_EXPORT && (c->create || c->yes || c->skip_existing || c->resume || c->encoding)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
@@ -590,12 +603,15 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
     }
     bool known = c->format_given || kl_cli__copy_format(c->file, &c->format);
     c->no_header = c->no_header || c->format == KL_COPY_TEXT;
-    return known ? KL_OK
-                 : kl_fail(err, KL_E_INVALID_INPUT,
-                       "%s: say what it is by --format csv, tsv, json, jsonl, parquet or text, or by such an ending",
-                       strcmp(c->file, "-") != 0  ? c->file
-                       : c->way == KL_COPY_IMPORT ? "standard input"
-                                                  : "standard output");
+    if (known) {
+        return KL_OK;
+    }
+    const char *name = c->file;
+    if (strcmp(name, "-") == 0) {
+        name = c->way == KL_COPY_IMPORT ? "standard input" : "standard output";
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT,
+        "%s: say what it is by --format csv, tsv, json, jsonl, parquet or text, or by such an ending", name);
 }
 
 /* Handles `kalam query SQL`, `kalam subscribe SQL` and `kalam connect [URL]`, which are aliases for --command,
@@ -679,10 +695,13 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
     o->ui = strcmp(word, "ui") == 0;
     o->mcp = strcmp(word, "mcp") == 0;
     o->agent.wanted = strcmp(word, "token") == 0;
-    c->way = strcmp(word, "import") == 0   ? KL_COPY_IMPORT
-             : strcmp(word, "export") == 0 ? KL_COPY_EXPORT
-             : strcmp(word, "dump") == 0   ? KL_COPY_DUMP
-                                           : KL_COPY_NOTHING;
+    if (strcmp(word, "import") == 0) {
+        c->way = KL_COPY_IMPORT;
+    } else if (strcmp(word, "export") == 0) {
+        c->way = KL_COPY_EXPORT;
+    } else if (strcmp(word, "dump") == 0) {
+        c->way = KL_COPY_DUMP;
+    }
     return o->types.wanted || o->ui || o->mcp || o->agent.wanted || c->way != KL_COPY_NOTHING;
 }
 

@@ -198,7 +198,10 @@ static char *prompt_line(EditLine *el) {
     el_get(el, EL_CLIENTDATA, &p);
     const char *name = p->cli->namespace_id ? p->cli->namespace_id : "kalam";
     if (p->open == 0) {
-        const char *mark = p->cli->transaction == NULL ? "" : p->cli->transaction_failed ? "!" : "*";
+        const char *mark = "";
+        if (p->cli->transaction != NULL) {
+            mark = p->cli->transaction_failed ? "!" : "*";
+        }
         snprintf(p->line, sizeof(p->line), "%.60s%s> ", name, mark);
     } else {
         char mark = p->open == ';' ? '-' : p->open;

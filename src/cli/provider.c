@@ -155,9 +155,11 @@ static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) 
             return kl_fail(err, KL_E_CANCELLED, "the login was given up");
         }
         if (poll(wait, KL_LEN(wait), (int)left) > 0 && wait[0].revents && answer_browser(listener, l)) {
-            return l->code.len > 0 ? KL_OK
-                                   : kl_fail(err, KL_E_INVALID_CREDENTIALS, "the provider has refused the login: %.*s",
-                                         KL_FMT(kl_buf_view(&l->error)));
+            if (l->code.len > 0) {
+                return KL_OK;
+            }
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the provider has refused the login: %.*s",
+                KL_FMT(kl_buf_view(&l->error)));
         }
     }
     kl_fail(err, KL_E_TIMEOUT, "the browser has not come back within five minutes");

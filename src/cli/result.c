@@ -175,18 +175,25 @@ void kl_cli__show_refusal(
     struct kl_cli_failure failure = {
         .code = reply->code, .message = reply->message, .hint = reply->hint, .place = SIZE_MAX, .name = source->name};
     if (reply->http_status == 401 && failure.hint == NULL) {
-        failure.hint = cli->local_token      ? "The token file of this machine is not the one of this "
-                                               "server; log in with --user NAME."
-                       : cli->o.user != NULL ? "The login is not valid any more; start kalam again."
-                                             : "The token is not one of this server, or has expired.";
+        if (cli->local_token) {
+            failure.hint = "The token file of this machine is not the one of this "
+                           "server; log in with --user NAME.";
+        } else if (cli->o.user != NULL) {
+            failure.hint = "The login is not valid any more; start kalam again.";
+        } else {
+            failure.hint = "The token is not one of this server, or has expired.";
+        }
     }
     if (source->all.len > 0) {
         size_t number = take_number(&failure.message);
         failure.all = source->all;
-        failure.place = reply->position > 0    ? offset + (size_t)reply->position - 1
-                        : number > 0           ? kl_cli__statement_at(source->all, offset, number)
-                        : source->name != NULL ? offset
-                                               : SIZE_MAX;
+        if (reply->position > 0) {
+            failure.place = offset + (size_t)reply->position - 1;
+        } else if (number > 0) {
+            failure.place = kl_cli__statement_at(source->all, offset, number);
+        } else if (source->name != NULL) {
+            failure.place = offset;
+        }
     }
     kl_cli__print_failure(cli, &failure);
 }
@@ -245,7 +252,12 @@ static bool fetch(struct kl_cli *cli, const char *sql, bool inside, struct kl_re
     struct kl_err err = {0};
     struct kl_slice text = kl_slice_str(sql);
     struct kl_cli_source source = {.all = text};
-    enum kl_rc rc = (inside ? kl_cli__query_typed : kl_cli__query)(cli, text, ret, &err);
+    enum kl_rc rc;
+    if (inside) {
+        rc = kl_cli__query_typed(cli, text, ret, &err);
+    } else {
+        rc = kl_cli__query(cli, text, ret, &err);
+    }
     if (rc != KL_OK) {
         kl_cli__show_no_answer(cli, rc, &err, text, &source, 0);
     } else if (ret->failed) {

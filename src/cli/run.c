@@ -201,7 +201,12 @@ bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cl
     struct kl_err err = {0};
     struct kl_reply reply = {0};
     int64_t start = kl_clock_mono_ns();
-    enum kl_rc rc = (source->is_command ? kl_cli__query : kl_cli__query_typed)(cli, sql, &reply, &err);
+    enum kl_rc rc;
+    if (source->is_command) {
+        rc = kl_cli__query(cli, sql, &reply, &err);
+    } else {
+        rc = kl_cli__query_typed(cli, sql, &reply, &err);
+    }
     double elapsed_ms = (double)(kl_clock_mono_ns() - start) / 1e6;
     if (rc != KL_OK) {
         kl_cli__show_no_answer(cli, rc, &err, sql, source, offset);
@@ -276,8 +281,12 @@ bool kl_cli__run_file(struct kl_cli *cli, const char *path) {
     int fd = standard ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
     struct kl_buf text;
     kl_buf_init(&text, MAX_SCRIPT);
-    enum kl_rc rc = fd < 0 ? kl_fail(&err, KL_E_IO, "%s: %s", path, strerror(errno))
-                           : read_all(fd, standard ? "standard input" : path, &text, &err);
+    enum kl_rc rc;
+    if (fd < 0) {
+        rc = kl_fail(&err, KL_E_IO, "%s: %s", path, strerror(errno));
+    } else {
+        rc = read_all(fd, standard ? "standard input" : path, &text, &err);
+    }
     if (fd >= 0 && !standard) {
         close(fd);
     }

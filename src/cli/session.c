@@ -19,8 +19,10 @@
 
 static bool home_folder(char *ret, size_t size) {
     const char *home = getenv("HOME");
-    struct passwd *entry = home && home[0] == '/' ? NULL : getpwuid(geteuid());
-    home = home && home[0] == '/' ? home : entry ? entry->pw_dir : NULL;
+    if (home == NULL || home[0] != '/') {
+        struct passwd *entry = getpwuid(geteuid());
+        home = entry != NULL ? entry->pw_dir : NULL;
+    }
     return home != NULL && snprintf(ret, size, "%s", home) < (int)size;
 }
 
@@ -210,7 +212,10 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
         KL_TRY(not_running(cli, err));
         return kl_cli__provider_login(cli, err);
     }
-    const char *token = cli->o.token ? cli->o.token : cli->o.user || cli->o.ui ? NULL : getenv("KALAMDB_TOKEN");
+    const char *token = cli->o.token;
+    if (token == NULL && cli->o.user == NULL && !cli->o.ui) {
+        token = getenv("KALAMDB_TOKEN");
+    }
     if (token != NULL && token[0] != '\0') {
         kl_client_set_token(cli->client, token);
         return not_running(cli, err);
@@ -269,8 +274,11 @@ static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const st
     struct kl_reply *ret, struct kl_err *err) {
     int64_t give_up = kl_clock_mono_ms() + RATE_LIMIT_PATIENCE_MS;
     for (int wait = 50;; wait = KL_MIN(wait * 2, 1000)) {
-        KL_TRY(files->n > 0 ? kl_client_query_files(cli->client, &query, files->list, files->n, ret, err)
-                            : kl_client_query(cli->client, &query, ret, err));
+        if (files->n > 0) {
+            KL_TRY(kl_client_query_files(cli->client, &query, files->list, files->n, ret, err));
+        } else {
+            KL_TRY(kl_client_query(cli->client, &query, ret, err));
+        }
         bool limited = ret->failed && strcmp(ret->code, "RATE_LIMIT_EXCEEDED") == 0;
         if (!limited || kl_clock_mono_ms() >= give_up || !kl_cli__rest(wait)) {
             return KL_OK;

@@ -145,7 +145,11 @@ static void skip_statement(struct scan *s) {
             s->p++;
             return;
         }
-        depth += c == '(' ? 1 : c == ')' && depth > 0 ? -1 : 0;
+        if (c == '(') {
+            depth++;
+        } else if (c == ')' && depth > 0) {
+            depth--;
+        }
         skip_token(s);
     }
     if (s->open == 0) {
@@ -314,7 +318,11 @@ enum kl_rc kl_cli__split_options(
     int depth = 0;
     while (rc == KL_OK && s.p < s.end && s.open == 0) {
         const char *start = s.p;
-        depth += *start == '(' ? 1 : *start == ')' ? -1 : 0;
+        if (*start == '(') {
+            depth++;
+        } else if (*start == ')') {
+            depth--;
+        }
         bool word = is_word(*start);
         skip_token(&s);
         if (!word || depth != 0 || !kl_slice_ieq_str(kl_slice(start, (size_t)(s.p - start)), "options")) {

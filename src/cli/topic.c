@@ -64,7 +64,10 @@ static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
 /* Appends the message as one line of JSON. The payload is embedded as JSON if it parses, and otherwise as a string. */
 static void put_json(struct kl_buf *out, json_t *m, struct kl_slice payload) {
     json_t *value = json_loadb(payload.ptr ? payload.ptr : "", payload.len, JSON_DECODE_ANY, NULL);
-    json_object_set_new(m, "payload", value ? value : json_stringn(payload.ptr ? payload.ptr : "", payload.len));
+    if (value == NULL) {
+        value = json_stringn(payload.ptr ? payload.ptr : "", payload.len);
+    }
+    json_object_set_new(m, "payload", value);
     kl_cli__json(m, out);
     kl_buf_putc(out, '\n');
 }
@@ -109,8 +112,10 @@ static void show_message(struct feed *f, json_t *m) {
 static enum kl_rc take_refusal(const json_t *root, int status, struct kl_err *err) {
     const json_t *error = json_object_get(root, "error");
     const char *text = json_string_value(json_is_object(error) ? json_object_get(error, "message") : error);
-    return text != NULL ? kl_fail(err, KL_E_EXEC, "%s", text)
-                        : kl_fail(err, KL_E_CORRUPT, "the server answered with HTTP status %d", status);
+    if (text != NULL) {
+        return kl_fail(err, KL_E_EXEC, "%s", text);
+    }
+    return kl_fail(err, KL_E_CORRUPT, "the server answered with HTTP status %d", status);
 }
 
 /* Posts and frees `body`, and returns the parsed response in *ret, which the caller owns. Returns KL_E_EXEC if the
@@ -223,9 +228,10 @@ static bool find_topic(struct feed *f, char **ret_name) {
 static enum kl_rc find_start(struct feed *f, int partition, struct kl_err *err) {
     json_t *answer = NULL;
     if (f->from != NULL && f->from[0] == '{') {
-        return kl_parse_u64(kl_slice(f->from + 10, strlen(f->from) - 11), &f->next[partition])
-                   ? KL_OK
-                   : kl_fail(err, KL_E_INVALID_INPUT, "--from is out of range");
+        if (!kl_parse_u64(kl_slice(f->from + 10, strlen(f->from) - 11), &f->next[partition])) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "--from is out of range");
+        }
+        return KL_OK;
     }
     if (f->from != NULL && strcmp(f->from, "\"Earliest\"") == 0) {
         return KL_OK;
@@ -322,10 +328,13 @@ bool kl_cli__consume(struct kl_cli *cli) {
     const char *from = cli->o.from;
     char start[48];
     snprintf(start, sizeof(start), "{\"Offset\":%s}", from ? from : "");
-    from = from == NULL                    ? NULL
-           : strcmp(from, "earliest") == 0 ? "\"Earliest\""
-           : strcmp(from, "latest") == 0   ? "\"Latest\""
-                                           : start;
+    if (from != NULL && strcmp(from, "earliest") == 0) {
+        from = "\"Earliest\"";
+    } else if (from != NULL && strcmp(from, "latest") == 0) {
+        from = "\"Latest\"";
+    } else if (from != NULL) {
+        from = start;
+    }
     struct feed f = {
         .cli = cli, .topic = cli->o.consume, .group = cli->o.group, .from = from, .limit = cli->o.consume_limit};
     bool ok = run_feed(&f);

@@ -163,9 +163,12 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     while ((n = fread(bytes, 1, sizeof(bytes), f)) > 0) {
         kl_buf_append(&text, bytes, n);
     }
-    enum kl_rc rc = ferror(f)     ? kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno))
-                    : text.failed ? kl_fail(err, KL_E_TOO_LARGE, "%s: a source file is at most 16 MiB", path)
-                                  : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (ferror(f)) {
+        rc = kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
+    } else if (text.failed) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "%s: a source file is at most 16 MiB", path);
+    }
     fclose(f);
     if (rc == KL_OK) {
         w->file = path;
@@ -173,10 +176,6 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     }
     kl_buf_deinit(&text);
     return rc;
-}
-
-static enum kl_rc refuse_query(const struct kl_types_query *q, const char *message, struct kl_err *err) {
-    return kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->place, message);
 }
 
 /* Sets q->schema by running the query's probe on the server. All parameters are NULL, except that a LIMIT parameter is
@@ -198,7 +197,7 @@ static enum kl_rc ask_schema(struct kl_cli *cli, struct kl_types_query *q, struc
         const struct kl_query query = {.sql = kl_buf_view(&probe.sql), .params_json = kl_buf_view(&params)};
         rc = kl_client_query(cli->client, &query, &reply, err);
         if (rc == KL_OK && reply.failed) {
-            rc = refuse_query(q, reply.message, err);
+            rc = kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->place, reply.message);
         }
         q->schema = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
     }
@@ -218,7 +217,10 @@ static void free_query(struct kl_types_query *q) {
 static int by_text(const void *a, const void *b) {
     const struct kl_types_query *x = a, *y = b;
     int order = strcmp(x->sql, y->sql);
-    return order != 0 ? order : strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
+    if (order != 0) {
+        return order;
+    }
+    return strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
 }
 
 /* Clears the type name of each query that names a table's row type, as in client.sql<ChatMessages>`...`, so that the
@@ -346,10 +348,12 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     }
     KL_TRY(ask_schemas(w, err));
     print_types(w->cli, &w->types, &out);
-    enum kl_rc rc = out.failed     ? kl_fail(err, KL_E_TOO_LARGE, "the types are longer than 64 MiB")
-                    : path != NULL ? write_file(path, kl_buf_view(&out), err)
-                                   : KL_OK;
-    if (rc == KL_OK && path == NULL) {
+    enum kl_rc rc = KL_OK;
+    if (out.failed) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the types are longer than 64 MiB");
+    } else if (path != NULL) {
+        rc = write_file(path, kl_buf_view(&out), err);
+    } else {
         kl_cli__print(w->cli, &out);
     }
     kl_buf_deinit(&out);

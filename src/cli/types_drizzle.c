@@ -139,9 +139,13 @@ static void put_column(const json_t *column, const char *bigint, struct modules 
     kl_buf_printf(out, ": %s(", function);
     kl_types__quoted(out, name);
     put_arguments(type, bigint, out);
-    kl_buf_puts(out, json_is_true(json_object_get(column, "is_primary_key")) ? ").primaryKey()"
-                     : json_is_true(json_object_get(column, "is_nullable"))  ? ")"
-                                                                             : ").notNull()");
+    if (json_is_true(json_object_get(column, "is_primary_key"))) {
+        kl_buf_puts(out, ").primaryKey()");
+    } else if (json_is_true(json_object_get(column, "is_nullable"))) {
+        kl_buf_puts(out, ")");
+    } else {
+        kl_buf_puts(out, ").notNull()");
+    }
     if (kl_types__has_default(column)) {
         import_name(&m->drizzle, "sql");
         put_default(json_object_get(column, "default_value"), out);

@@ -85,7 +85,11 @@ static const char *read_type(const char *at, const char *end, struct kl_slice *r
         return at;
     }
     do {
-        open += *at == '<' ? 1 : *at == '>' && at[-1] != '=' ? -1 : 0;
+        if (*at == '<') {
+            open++;
+        } else if (*at == '>' && at[-1] != '=') {
+            open--;
+        }
     } while (++at < end && open > 0);
     if (open > 0) {
         return end;
@@ -217,8 +221,15 @@ static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, 
  * deep. */
 static enum kl_rc walk_folder(const struct walk *w, const char *folder, int depth, struct kl_err *err) {
     struct dirent **entries;
-    int n = depth < DEPTH_MAX ? scandir(folder[0] ? folder : ".", &entries, NULL, alphasort) : 0;
-    enum kl_rc rc = n < 0 ? kl_fail(err, KL_E_IO, "%s: %s", folder[0] ? folder : ".", strerror(errno)) : KL_OK;
+    const char *dir_name = folder[0] ? folder : ".";
+    if (depth >= DEPTH_MAX) {
+        return KL_OK;
+    }
+    int n = scandir(dir_name, &entries, NULL, alphasort);
+    if (n < 0) {
+        return kl_fail(err, KL_E_IO, "%s: %s", dir_name, strerror(errno));
+    }
+    enum kl_rc rc = KL_OK;
     for (int i = 0; i < n; i++) {
         const char *name = entries[i]->d_name;
         if (rc == KL_OK && name[0] != '.' && strcmp(name, "node_modules") != 0) {
@@ -229,9 +240,7 @@ static enum kl_rc walk_folder(const struct walk *w, const char *folder, int dept
         }
         free(entries[i]);
     }
-    if (n >= 0 && depth < DEPTH_MAX) {
-        free(entries);
-    }
+    free(entries);
     return rc;
 }
 

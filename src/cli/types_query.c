@@ -31,7 +31,10 @@ static size_t skip_quoted(struct kl_slice s, size_t at) {
 static size_t skip_comment(struct kl_slice s, size_t at) {
     bool line = s.ptr[at] == '-';
     const char *end = memmem(s.ptr + at, s.len - at, line ? "\n" : "*/", line ? 1 : 2);
-    return end != NULL ? (size_t)(end - s.ptr) + (line ? 1 : 2) : s.len;
+    if (end == NULL) {
+        return s.len;
+    }
+    return (size_t)(end - s.ptr) + (line ? 1 : 2);
 }
 
 static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || (unsigned char)c >= 0x80; }
@@ -57,7 +60,11 @@ static bool next_word(struct words *w, struct kl_slice *ret) {
             }
         } else {
             w->at++;
-            w->depth += c == '(' ? 1 : c == ')' ? -1 : 0;
+            if (c == '(') {
+                w->depth++;
+            } else if (c == ')') {
+                w->depth--;
+            }
             if (w->inside ? c == '(' || c == ')' || c == ';' : c == '(' && w->depth == 1) {
                 *ret = kl_slice(s.ptr + from, 1);
                 return true;

@@ -359,9 +359,13 @@ static void rows_event(struct watch *w, const struct kl_live_event *e) {
     json_decref(shown);
     if (e->ready) {
         kl_buf_printf(&w->out, "(%zu row%s", w->first_rows, w->first_rows == 1 ? "" : "s");
-        kl_buf_puts(&w->out, w->said_live          ? "; live again)\n"
-                             : w->cli->interactive ? "; live now, Ctrl+C ends it)\n"
-                                                   : "; live now)\n");
+        if (w->said_live) {
+            kl_buf_puts(&w->out, "; live again)\n");
+        } else if (w->cli->interactive) {
+            kl_buf_puts(&w->out, "; live now, Ctrl+C ends it)\n");
+        } else {
+            kl_buf_puts(&w->out, "; live now)\n");
+        }
         w->said_live = true;
         w->first_rows = 0;
     }

@@ -60,11 +60,12 @@ static int compare(const void *x, const void *y, void *ctx) {
     const struct sorting *s = ctx;
     for (size_t i = 0; i < s->n; i++) {
         const struct kl_val *u = &a->vals[i], *v = &b->vals[i];
-        int c = u->null || v->null ? (u->null == v->null                            ? 0
-                                         : (u->null != 0) == s->keys[i].nulls_first ? -1
-                                                                                    : 1)
-                : s->keys[i].desc  ? kl_val_cmp(v, u)
-                                   : kl_val_cmp(u, v);
+        int c = 0;
+        if (!u->null && !v->null) {
+            c = s->keys[i].desc ? kl_val_cmp(v, u) : kl_val_cmp(u, v);
+        } else if (u->null != v->null) {
+            c = (u->null != 0) == s->keys[i].nulls_first ? -1 : 1;
+        }
         if (c != 0) {
             return c;
         }

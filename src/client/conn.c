@@ -184,7 +184,10 @@ static enum kl_rc connect_any(struct kl_conn *c, const struct kl_url *url, int64
 
 enum kl_rc kl_conn__open(struct kl_conn *c, const struct kl_client_options *options, SSL_CTX *tls, struct kl_err *err) {
     const struct kl_url *url = &options->url;
-    int timeout = options->connect_timeout_ms > 0 ? options->connect_timeout_ms : options->n_others > 0 ? 3000 : 10000;
+    int timeout = options->connect_timeout_ms;
+    if (timeout <= 0) {
+        timeout = options->n_others > 0 ? 3000 : 10000;
+    }
     int64_t deadline = kl_clock_mono_ms() + timeout;
     *c = (struct kl_conn){.fd = -1, .cancel_fd = options->cancel_fd};
     enum kl_rc rc = connect_any(c, url, deadline, err);

@@ -31,10 +31,8 @@ static enum kl_rc split_url(const char *text, struct kl_url *ret, struct kl_slic
     /* skip the colons in an IPv6 address */
     const char *bracket = memrchr(host, ']', n), *name_end = bracket != NULL ? bracket : host;
     bool has_port = memchr(name_end, ':', (size_t)(host + n - name_end)) != NULL;
-    kl_autofree char *server = kl_xprintf("%.*s%s", (int)(host + n - text), text,
-        has_port                             ? ""
-        : strncasecmp(text, "https", 5) == 0 ? ":443"
-                                             : ":80");
+    const char *default_port = strncasecmp(text, "https", 5) == 0 ? ":443" : ":80";
+    kl_autofree char *server = kl_xprintf("%.*s%s", (int)(host + n - text), text, has_port ? "" : default_port);
     *ret_path = kl_slice(host + n, strcspn(host + n, "#"));
     return kl_url_parse(kl_slice_str(server), ret, err);
 }
@@ -63,9 +61,11 @@ static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
         return KL_E_END;
     }
     enum kl_rc rc = kl_conn__read(&f->conn, bytes, sizeof(bytes), kl_clock_mono_ms() + STALL_MS, &n, err);
-    return rc == KL_E_END ? kl_http_end(&f->http, err)
-           : rc != KL_OK  ? rc
-                          : kl_http_feed(&f->http, kl_slice(bytes, n), &used, err);
+    if (rc == KL_E_END) {
+        return kl_http_end(&f->http, err);
+    }
+    KL_TRY(rc);
+    return kl_http_feed(&f->http, kl_slice(bytes, n), &used, err);
 }
 
 /* Opens a new connection for f->url, sends the GET request, and reads the response headers. */
@@ -75,7 +75,9 @@ static enum kl_rc ask(struct kl_fetch *f, struct kl_err *err) {
     KL_TRY(split_url(f->url, &o.url, &path, err));
     if (o.url.tls && f->tls == NULL) {
         f->tls = kl_conn__tls_new(err);
-        KL_TRY(f->tls != NULL ? KL_OK : KL_E_IO);
+        if (f->tls == NULL) {
+            return KL_E_IO;
+        }
     }
     kl_conn__close(&f->conn);
     kl_http_reset(&f->http);
@@ -148,9 +150,10 @@ enum kl_rc kl_fetch_next(struct kl_fetch *f, struct kl_slice *ret, struct kl_err
     }
     f->handed_out = true;
     *ret = kl_buf_view(&f->http.body);
-    return rc == KL_OK && f->bytes + ret->len > KL_FETCH_MAX_BYTES
-               ? kl_fail(err, KL_E_TOO_LARGE, "the file is larger than 256 GiB")
-               : rc;
+    if (rc == KL_OK && f->bytes + ret->len > KL_FETCH_MAX_BYTES) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the file is larger than 256 GiB");
+    }
+    return rc;
 }
 
 void kl_fetch_close(struct kl_fetch *f) {

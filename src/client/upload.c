@@ -25,9 +25,12 @@ struct upload {
 /* Appends a field or file name, escaped as browsers do: only double quotes and line breaks are percent-encoded. */
 static void put_name(struct kl_buf *out, const char *name) {
     for (; *name != '\0'; name++) {
-        const char *escaped = *name == '"' ? "%22" : *name == '\r' ? "%0D" : *name == '\n' ? "%0A" : NULL;
-        if (escaped != NULL) {
-            kl_buf_puts(out, escaped);
+        if (*name == '"') {
+            kl_buf_puts(out, "%22");
+        } else if (*name == '\r') {
+            kl_buf_puts(out, "%0D");
+        } else if (*name == '\n') {
+            kl_buf_puts(out, "%0A");
         } else {
             kl_buf_putc(out, *name);
         }

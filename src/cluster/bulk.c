@@ -176,7 +176,7 @@ static enum kl_rc put_answer(
 }
 
 /* Parses one request and writes the success response to `out`. */
-static enum kl_rc answer(struct call *x, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
     char name[KL_PEER_NAME_MAX + 1];
     struct kl_reader r;
     kl_reader_init(&r, request);
@@ -189,8 +189,10 @@ static enum kl_rc answer(struct call *x, struct kl_slice request, struct kl_buf 
     if (kind == FILE_PIECE) {
         return put_piece(x, name, kl_read_le64(&r), out, err);
     }
-    return kind == QUESTION ? put_answer(x, name, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err)
-                            : kl_fail(err, KL_E_UNSUPPORTED, "requests of kind %u are of a newer KalamDB", kind);
+    if (kind == QUESTION) {
+        return put_answer(x, name, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err);
+    }
+    return kl_fail(err, KL_E_UNSUPPORTED, "requests of kind %u are of a newer KalamDB", kind);
 }
 
 /* Serves the requests on an accepted channel until it closes or the node stops, then frees the call. Runs on the
@@ -205,7 +207,7 @@ static void run_call(struct kl_task *t) {
     while (
         rc == KL_OK && !atomic_load(&x->bulk->stopped) && (rc = kl__channel_receive(&x->channel, &in, &err)) == KL_OK) {
         kl_buf_clear(&out);
-        rc = answer(x, kl_buf_view(&in), &out, &err);
+        rc = handle_request(x, kl_buf_view(&in), &out, &err);
         if (rc != KL_OK) {
             kl_buf_clear(&out);
             kl_buf_lstr(&out, kl_slice_str(kl_rc_name(rc)));
@@ -361,9 +363,12 @@ enum kl_rc kl_peer_ask(
     kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
     put_request(&request, QUESTION, q->name);
     kl_buf_slice(&request, q->text);
-    enum kl_rc rc = request.failed                     ? kl_fail(err, KL_E_TOO_LARGE, "the question is too large")
-                    : take_idle(c->bulk, q->node, &ch) ? KL_OK
-                                                       : dial(c->bulk, q->node, q->until, &ch, err);
+    enum kl_rc rc = KL_OK;
+    if (request.failed) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the question is too large");
+    } else if (!take_idle(c->bulk, q->node, &ch)) {
+        rc = dial(c->bulk, q->node, q->until, &ch, err);
+    }
     if (rc == KL_OK) {
         ch.until = q->until;
         ch.is_heard = is_heard; /* keep waiting for a slow handler while the node is alive */
@@ -433,7 +438,7 @@ static enum kl_rc fetch_piece(struct fetch *x, struct kl_err *err) {
     return x->at == size ? KL_E_END : KL_OK;
 }
 
-static enum kl_rc rest(struct fetch *x, int64_t ms, struct kl_err *err) {
+static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err) {
     int64_t until_ms = kl__now_ms() + KL_MIN(ms, REST_MAX_MS);
     for (int64_t left; (left = until_ms - kl__now_ms()) > 0;) {
         KL_TRY(kl_until_check(x->f->until, err));
@@ -452,7 +457,7 @@ static enum kl_rc fetch_pieces(struct fetch *x, struct kl_err *err) {
         int64_t since_ms = kl__now_ms();
         rc = fetch_piece(x, err);
         if (rc == KL_OK) {
-            rc = rest(x, kl__now_ms() - since_ms, err);
+            rc = pause_download(x, kl__now_ms() - since_ms, err);
         }
     }
     kl__channel_end(&x->channel);
@@ -472,7 +477,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
         if (!may_pass(x, rc) || kl__now_ms() - moved_ms > lost_ms) {
             return name_node(rc, x->said, x->f->node, err);
         }
-        KL_TRY(rest(x, AGAIN_MS, err));
+        KL_TRY(pause_download(x, AGAIN_MS, err));
     }
     return KL_OK;
 }

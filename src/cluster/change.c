@@ -64,9 +64,13 @@ static enum kl_rc run(struct change *x) {
 /* Checks that this node acts as the leader. Returns KL_E_AGAIN if it was elected but has not yet committed the entries
  * of earlier terms. */
 static enum kl_rc need_lead(struct change *x) {
-    return x->c->told_term                      ? KL_OK
-           : x->c->state.role == KL_ROLE_LEADER ? kl_fail(x->err, KL_E_AGAIN, "The leader has no majority")
-                                                : kl__node_not_leader(x->c, x->err);
+    if (x->c->told_term) {
+        return KL_OK;
+    }
+    if (x->c->state.role == KL_ROLE_LEADER) {
+        return kl_fail(x->err, KL_E_AGAIN, "The leader has no majority");
+    }
+    return kl__node_not_leader(x->c, x->err);
 }
 
 static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
@@ -91,9 +95,11 @@ static enum kl_rc choose_leader(
         return node ? fail_unknown(node, err) : kl_fail(err, KL_E_EXEC, "No other server is active, so none can lead");
     }
     *ret = m;
-    return kl_cluster_is_active(s, m) ? KL_OK
-                                      : kl_fail(err, KL_E_EXEC, "Node %u cannot lead now: its status is %s, not active",
-                                            node, kl_cluster_status(s, m));
+    if (!kl_cluster_is_active(s, m)) {
+        return kl_fail(
+            err, KL_E_EXEC, "Node %u cannot lead now: its status is %s, not active", node, kl_cluster_status(s, m));
+    }
+    return KL_OK;
 }
 
 /* Runs one step of a leadership transfer. Returns KL_OK, with the new leader in x->node, once the transfer is

@@ -30,9 +30,13 @@ static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *
             ch->patience_ms && kl__now_ms() - since_ms > ch->patience_ms && !(ch->is_heard && ch->is_heard(ch->ctx));
         if (rc != KL_OK || silent) {
             kl_pool_wait_end();
-            return rc == KL_E_SHUTTING_DOWN ? kl_fail(err, rc, "this server is stopping")
-                   : rc != KL_OK            ? kl_until_fail(rc, err)
-                                            : kl_fail(err, KL_E_IO, "it says nothing any more");
+            if (rc == KL_E_SHUTTING_DOWN) {
+                return kl_fail(err, rc, "this server is stopping");
+            }
+            if (rc != KL_OK) {
+                return kl_until_fail(rc, err);
+            }
+            return kl_fail(err, KL_E_IO, "it says nothing any more");
         }
     }
     kl_pool_wait_end();
@@ -216,9 +220,10 @@ static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__
         }
         KL_TRY(go_on(ch, n, err));
     }
-    return SSL_session_reused(ch->ssl)
-               ? KL_OK
-               : kl_fail(err, KL_E_PERMISSION_DENIED, "it does not have the secret that it named");
+    if (!SSL_session_reused(ch->ssl)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "it does not have the secret that it named");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, struct kl_err *err) {

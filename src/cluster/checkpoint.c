@@ -191,9 +191,12 @@ enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct
     pthread_mutex_lock(&g->lock);
     ret->has_folder = kl_path_exists(g->folder);
     measure(g->folder, &ret->found, &ret->found_bytes);
-    enum kl_rc rc = filled && ret->found ? kl_fail(err, KL_E_EXEC, "node %u is being filled, and may need them", filled)
-                    : kl_dir_remove(g->folder) != KL_OK ? kl_fail(err, KL_E_IO, "cannot remove %s", g->folder)
-                                                        : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (filled && ret->found) {
+        rc = kl_fail(err, KL_E_EXEC, "node %u is being filled, and may need them", filled);
+    } else if (kl_dir_remove(g->folder) != KL_OK) {
+        rc = kl_fail(err, KL_E_IO, "cannot remove %s", g->folder);
+    }
     measure(g->folder, &left, &left_bytes);
     pthread_mutex_unlock(&g->lock);
     ret->cleared = ret->found - KL_MIN(left, ret->found);

@@ -82,9 +82,12 @@ static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64
  * that a skew near the threshold does not flood the log. */
 static void note_error(struct kl_cluster *c, int64_t offset_us) {
     int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->warned_clock_ms ? 2 : 1);
-    int64_t limit_ms = error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? KL_CLUSTER_CLOCK_WRONG_MS
-                       : error_ms >= warn_ms                ? KL_CLUSTER_CLOCK_WARN_MS
-                                                            : 0;
+    int64_t limit_ms = 0;
+    if (error_ms > KL_CLUSTER_CLOCK_WRONG_MS) {
+        limit_ms = KL_CLUSTER_CLOCK_WRONG_MS;
+    } else if (error_ms >= warn_ms) {
+        limit_ms = KL_CLUSTER_CLOCK_WARN_MS;
+    }
     bool is_news = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
     if (limit_ms != c->warned_clock_ms && limit_ms > 0) {
         kl_log_warn("cluster", "the clock of this machine is %.1f s %s the majority's%s: let NTP set it",

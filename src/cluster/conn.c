@@ -117,7 +117,12 @@ static void forget_errors(void) {
 
 static enum kl_rc tls_failed(struct kl_err *err) {
     unsigned long code = ERR_get_error();
-    const char *reason = code ? ERR_reason_error_string(code) : errno ? strerror(errno) : NULL;
+    const char *reason = NULL;
+    if (code) {
+        reason = ERR_reason_error_string(code);
+    } else if (errno) {
+        reason = strerror(errno);
+    }
     return kl_fail(err, KL_E_IO, "%s", reason ? reason : "it closed the connection");
 }
 
@@ -292,7 +297,10 @@ static enum kl_rc send_clear(struct kl__conn *c, struct kl_buf *b, struct kl_err
     ssize_t n = send(c->fd, b->data, b->len, MSG_NOSIGNAL);
     bool sent = n == (ssize_t)b->len;
     kl_buf_deinit(b);
-    return sent ? KL_OK : kl_fail(err, KL_E_IO, "%s", n < 0 ? strerror(errno) : "the socket takes nothing");
+    if (!sent) {
+        return kl_fail(err, KL_E_IO, "%s", n < 0 ? strerror(errno) : "the socket takes nothing");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc greet(struct kl__conn *c, struct kl_err *err) {
@@ -311,9 +319,13 @@ static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
     KL_ASSERT(kl_buf_reserve(&c->in, wanted));
     ssize_t n = recv(c->fd, c->in.data + c->in.len, wanted - c->in.len, 0);
     if (n <= 0) {
-        return n < 0 && (errno == EAGAIN || errno == EINTR) ? KL_OK
-               : n == 0                                     ? kl_fail(err, KL_E_END, "it closed the connection")
-                                                            : kl_fail(err, KL_E_IO, "%s", strerror(errno));
+        if (n == 0) {
+            return kl_fail(err, KL_E_END, "it closed the connection");
+        }
+        if (errno == EAGAIN || errno == EINTR) {
+            return KL_OK;
+        }
+        return kl_fail(err, KL_E_IO, "%s", strerror(errno));
     }
     c->in.len += (size_t)n;
     if (c->in.len < wanted) {
@@ -341,7 +353,9 @@ static enum kl_rc go_on(struct kl__conn *c, int events, struct kl_err *err) {
     case SECURING:
         return handshake(c, err);
     default:
-        KL_TRY((events & UV_READABLE) ? read_some(c, err) : KL_OK);
+        if (events & UV_READABLE) {
+            KL_TRY(read_some(c, err));
+        }
         return c->out.len > c->out_at ? write_some(c, err) : KL_OK;
     }
 }

@@ -118,10 +118,13 @@ static bool votes(const struct raft_configuration *members, uint64_t member) {
 static unsigned without_change(const struct kl__core *c, uint64_t member, uint64_t prev, unsigned n) {
     uint64_t change = c->raft.configuration_uncommitted_index;
     bool loses = change && !votes(&c->raft.configuration, member) && votes(&c->raft.configuration_committed, member);
-    return !loses || kl_fault("core.change_sent") ? n : (unsigned)KL_MIN(n, change > prev ? change - prev - 1 : 0);
+    if (!loses || kl_fault("core.change_sent")) {
+        return n;
+    }
+    return (unsigned)KL_MIN(n, change > prev ? change - prev - 1 : 0);
 }
 
-static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
+static struct kl__follower *find_answer(struct kl__core *c, uint64_t member) {
     for (size_t i = 0; i < c->n_answers; i++) {
         if (c->answers[i].member == member) {
             return &c->answers[i];
@@ -133,14 +136,14 @@ static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
 /* Turns the message into a rate-limited heartbeat if the follower's disk is full or it needs a snapshot. Otherwise
  * libraft would resend the entries after every response. Returns false if nothing should be sent. */
 static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
-    struct kl__answer *to = find_answer(c, member);
+    struct kl__follower *to = find_answer(c, member);
     if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {
         return true;
     }
-    if (c->now_ms - to->spared_ms < c->raft.heartbeat_timeout / 2) {
+    if (c->now_ms - to->empty_sent_ms < c->raft.heartbeat_timeout / 2) {
         return false;
     }
-    to->spared_ms = c->now_ms;
+    to->empty_sent_ms = c->now_ms;
     a->n_entries = 0;
     a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
     return true;
@@ -442,10 +445,10 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
 }
 
 static void note_answer(struct kl__core *c, const struct kl__message *m) {
-    struct kl__answer *a = find_answer(c, m->raft.server_id);
+    struct kl__follower *a = find_answer(c, m->raft.server_id);
     if (!a && c->n_answers < KL_LEN(c->answers)) {
         a = &c->answers[c->n_answers++];
-        *a = (struct kl__answer){.member = m->raft.server_id};
+        *a = (struct kl__follower){.member = m->raft.server_id};
     }
     if (a) {
         a->clock_ms = KL_MAX(a->clock_ms, m->clock_ms);
@@ -458,7 +461,7 @@ static void note_answer(struct kl__core *c, const struct kl__message *m) {
  * a message that was sent after the match index was reached; otherwise it is merely late. */
 static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
-    const struct kl__answer *a = find_answer(c, m->raft.server_id);
+    const struct kl__follower *a = find_answer(c, m->raft.server_id);
     bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* reject_stale_leader() reports only a term */
     return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
 }
@@ -480,7 +483,7 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
         note_answer(c, m);
     }
     KL_TRY(receive(c, &m->raft, NULL, 0, err));
-    struct kl__answer *a = find_answer(c, m->raft.server_id);
+    struct kl__follower *a = find_answer(c, m->raft.server_id);
     if (a && kl__core_match(c, m->raft.server_id) > match) {
         a->match_ms = c->now_ms;
     }

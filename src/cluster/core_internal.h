@@ -10,13 +10,13 @@ struct kl__unsynced {
 };
 
 /* The leader's view of one follower, based on its responses in the current term. */
-struct kl__answer {
+struct kl__follower {
     uint64_t member;
-    int64_t clock_ms;  /* send time of the newest message that the member has acknowledged in this term */
-    bool is_full;      /* the member's latest response reported a full disk */
-    int64_t spared_ms; /* when the member was last sent a heartbeat instead of entries */
-    int64_t match_ms;  /* when the member's match index last increased */
-    bool is_behind;    /* the member's log ends before the leader's log begins, according to its latest response */
+    int64_t clock_ms;      /* send time of the newest message that the member has acknowledged in this term */
+    bool is_full;          /* the member's latest response reported a full disk */
+    int64_t empty_sent_ms; /* when the member was last sent a heartbeat instead of entries */
+    int64_t match_ms;      /* when the member's match index last increased */
+    bool is_behind;        /* the member's log ends before the leader's log begins, according to its latest response */
 };
 
 struct kl__core {
@@ -46,7 +46,7 @@ struct kl__core {
      * last entry committed before its election. */
     uint64_t lead_term, lead_from;
     uint64_t hand_over_term;
-    struct kl__answer answers[KL__MAX_MEMBERS];
+    struct kl__follower answers[KL__MAX_MEMBERS];
     size_t n_answers;
 
     struct raft_entry *raft_entries; /* scratch array passed to libraft, which copies what it needs */

@@ -51,7 +51,10 @@ static void take_out(struct kl__member *members, size_t *n, size_t at) {
 }
 
 static enum kl__role role_of(const struct kl__member *m) {
-    return m->removed ? KL__REMOVED : m->votes ? KL__VOTER : KL__STANDBY;
+    if (m->removed) {
+        return KL__REMOVED;
+    }
+    return m->votes ? KL__VOTER : KL__STANDBY;
 }
 
 /* Applies a role change to the member list, evicting the oldest tombstone if the list overflows. Returns false if the

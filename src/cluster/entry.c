@@ -34,7 +34,12 @@ void kl__members_encode(const struct kl__member *members, size_t n, struct kl_bu
     for (size_t i = 0; i < n; i++) {
         char name[24]; /* libraft requires a unique address for each member */
         snprintf(name, sizeof(name), "%" PRIu64, members[i].id);
-        int role = members[i].removed ? RAFT_SPARE : members[i].votes ? RAFT_VOTER : RAFT_STANDBY;
+        int role = RAFT_STANDBY;
+        if (members[i].removed) {
+            role = RAFT_SPARE;
+        } else if (members[i].votes) {
+            role = RAFT_VOTER;
+        }
         KL_ASSERT(raft_configuration_add(&list, members[i].id, name, role) == 0);
     }
     KL_ASSERT(raft_configuration_encode(&list, &bytes) == 0);

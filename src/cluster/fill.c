@@ -118,7 +118,9 @@ static enum kl_rc take_source(struct kl__fill *f, struct kl_err *err) {
         return kl_fail(err, KL_E_IO, "cannot remove %s", f->in);
     }
     KL_TRY(kl_file_sync_name(f->in, err));
-    KL_TRY(same ? KL_OK : kl_file_write_atomic(f->source, source, 0600, err));
+    if (!same) {
+        KL_TRY(kl_file_write_atomic(f->source, source, 0600, err));
+    }
     KL_TRY(kl_dir_make(f->in, 0700, err));
     return kl_file_sync_name(f->in, err);
 }
@@ -194,7 +196,9 @@ static enum kl_rc fetch_checkpoint(struct kl__fill *f, struct kl_err *err) {
     KL_TRY(sort_out(f, err));
     KL_TRY(measure(f, err));
     for (size_t i = 0; i < f->attempt.n_files; i++) {
-        KL_TRY(f->attempt.files[i].is_here ? KL_OK : fetch_file(f, &f->attempt.files[i], err));
+        if (!f->attempt.files[i].is_here) {
+            KL_TRY(fetch_file(f, &f->attempt.files[i], err));
+        }
     }
     return KL_OK;
 }
@@ -329,7 +333,10 @@ void kl__fill_tick(struct kl__fill *f, int64_t now_ms) {
 
 int kl__fill_percent(const struct kl__fill *f) {
     uint64_t total = atomic_load(&f->total_bytes);
-    return !f->wanted ? -1 : total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
+    if (!f->wanted) {
+        return -1;
+    }
+    return total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
 }
 
 /* ---- lifecycle ---- */

@@ -32,8 +32,12 @@ static enum kl_rc write_first(
  * that entry nor a base, the log starts empty and the leader sends everything. */
 static enum kl_rc begin_log(struct kl_cluster *c, struct kl__incarnation incarnation,
     const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err) {
-    KL_TRY(members.len ? write_first(c, (struct kl_position){1, 1}, members, err) : KL_OK);
-    KL_TRY(log->base.at.index ? kl__log_begin_behind(c->log, c->folder, log, err) : KL_OK);
+    if (members.len) {
+        KL_TRY(write_first(c, (struct kl_position){1, 1}, members, err));
+    }
+    if (log->base.at.index) {
+        KL_TRY(kl__log_begin_behind(c->log, c->folder, log, err));
+    }
     c->identity.incarnation = c->hello.incarnation = incarnation;
     c->hello.has_data = false;
     KL_TRY(kl__identity_save(c->folder, c->cluster_id, &c->identity, err));
@@ -232,9 +236,13 @@ void kl__node_describe(struct kl_cluster *c) {
     if (c->core && !c->out) {
         kl__core_state(c->core, &core);
     }
-    s.role = core.role == RAFT_LEADER      ? KL_ROLE_LEADER
-             : core.role == RAFT_CANDIDATE ? KL_ROLE_CANDIDATE
-                                           : KL_ROLE_FOLLOWER;
+    if (core.role == RAFT_LEADER) {
+        s.role = KL_ROLE_LEADER;
+    } else if (core.role == RAFT_CANDIDATE) {
+        s.role = KL_ROLE_CANDIDATE;
+    } else {
+        s.role = KL_ROLE_FOLLOWER;
+    }
     s.term = core.term;
     s.leader = (core.role == RAFT_LEADER ? c->identity.id : core.leader) & KL__NODE_MAX;
     if (!s.leader && kl__node_waits_outside(c)) {

@@ -130,9 +130,9 @@ enum kl_rc kl__greeting_answer(const struct kl__keys *k, struct kl_slice greetin
 }
 
 enum kl_rc kl__verdict_read(
-    const struct kl__keys *k, struct kl_slice verdict, const struct kl__key **ret, struct kl_err *err) {
+    const struct kl__keys *k, struct kl_slice reply, const struct kl__key **ret, struct kl_err *err) {
     struct kl_reader r;
-    kl_reader_init(&r, verdict);
+    kl_reader_init(&r, reply);
     struct kl_slice magic = kl_read_bytes(&r, strlen(MAGIC));
     unsigned protocol = kl_read_le16(&r), v = kl_read_u8(&r), number = kl_read_u8(&r);
     if (r.failed || !kl_slice_eq_str(magic, MAGIC) || number >= KL_LEN(k->list)) {

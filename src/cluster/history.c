@@ -27,8 +27,9 @@ enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_e
     for (size_t i = 0; i < *ret_n; i++) {
         ret[i] = &entries[i]->shown;
     }
-    return *ret_n > 0 ? KL_OK
-                      : kl_fail(err, KL_E_NOT_FOUND,
-                            "the log of node %u has entry %" PRIu64 " no longer: see cluster.log_keep_bytes",
-                            c->self.node, index);
+    if (*ret_n == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND,
+            "the log of node %u has entry %" PRIu64 " no longer: see cluster.log_keep_bytes", c->self.node, index);
+    }
+    return KL_OK;
 }

@@ -553,9 +553,10 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
             l->listen_fd = listen_at((struct sockaddr *)&all4, sizeof all4);
         }
     }
-    return l->listen_fd >= 0
-               ? KL_OK
-               : kl_fail(err, KL_E_IO, "cannot listen for other members at %s: %s", address, strerror(errno));
+    if (l->listen_fd < 0) {
+        return kl_fail(err, KL_E_IO, "cannot listen for other members at %s: %s", address, strerror(errno));
+    }
+    return KL_OK;
 }
 
 /* Validates the configured peers and adds them to the links. */

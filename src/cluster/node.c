@@ -335,9 +335,13 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
         *ret = rc == KL_OK ? e->shown.at : *ret;
     }
     kl__entry_unref(e);
-    return rc == KL_E_NOT_LEADER ? kl__node_not_leader(c, err)
-           : rc == KL_OK         ? KL_OK
-                         : kl_fail(err, rc, "The write may or may not have happened: the cluster's leader changed");
+    if (rc == KL_E_NOT_LEADER) {
+        return kl__node_not_leader(c, err);
+    }
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, "The write may or may not have happened: the cluster's leader changed");
+    }
+    return KL_OK;
 }
 
 struct read_call {

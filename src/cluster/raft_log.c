@@ -384,7 +384,11 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     if (l->fd >= 0 && l->err.rc == KL_OK && l->synced_to != kl__position(l->segment, l->at)) {
         sync_segment(l);
     }
-    l->room = l->appends || l->vote_waits ? KL_ROOM_NONE : l->lacks_reserve ? KL_ROOM_LOW : KL_ROOM_AMPLE;
+    if (l->appends || l->vote_waits) {
+        l->room = KL_ROOM_NONE;
+    } else {
+        l->room = l->lacks_reserve ? KL_ROOM_LOW : KL_ROOM_AMPLE;
+    }
     uint64_t number = end_jobs(l, done);
     if (number && l->err.rc == KL_OK) {
         l->synced(l->ctx, number);

@@ -228,8 +228,9 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err) {
     struct recovery r = {.o = o};
     kl_autofree char *member = kl_xprintf("%s/member", o->folder);
-    KL_TRY(
-        kl_path_exists(member) ? kl__identity_load(o->folder, o->cluster_id, o->self.node, &r.identity, err) : KL_OK);
+    if (kl_path_exists(member)) {
+        KL_TRY(kl__identity_load(o->folder, o->cluster_id, o->self.node, &r.identity, err));
+    }
     KL_TRY(kl__identity_check_retired(o->folder, err));
     if (!r.identity.incarnation.number) {
         return kl_fail(err, KL_E_EXEC, "this server has never been in a cluster: there is nothing to recover");

@@ -154,17 +154,24 @@ int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster
 
 int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     int64_t lag = kl_cluster_lag(s, m);
-    return m->report.fill_percent >= 0 ? (int)m->report.fill_percent
-           : lag > (m->report.room == KL_ROOM_NONE ? 0 : KL_CLUSTER_BEHIND)
-               ? (int)(100 - lag * 100 / (int64_t)KL_MAX(s->commit_index, (uint64_t)lag))
-               : -1;
+    if (m->report.fill_percent >= 0) {
+        return (int)m->report.fill_percent;
+    }
+    int64_t max_lag = m->report.room == KL_ROOM_NONE ? 0 : KL_CLUSTER_BEHIND;
+    if (lag <= max_lag) {
+        return -1;
+    }
+    return (int)(100 - lag * 100 / (int64_t)KL_MAX(s->commit_index, (uint64_t)lag));
 }
 
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return !kl_cluster_is_heard(m)          ? "offline"
-           : kl_cluster_progress(s, m) >= 0 ? "catching_up"
-           : !m->votes                      ? "joining"
-                                            : "active";
+    if (!kl_cluster_is_heard(m)) {
+        return "offline";
+    }
+    if (kl_cluster_progress(s, m) >= 0) {
+        return "catching_up";
+    }
+    return m->votes ? "active" : "joining";
 }
 
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
@@ -190,10 +197,13 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
         lacking = x != m && kl_cluster_is_heard(x) && x->report.files_missing != 0 ? x : lacking;
     }
     if (others <= voters / 2 && missing != NULL) {
-        kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node,
-            !kl_cluster_is_heard(missing)          ? "does not answer"
-            : missing->report.room > KL_ROOM_AMPLE ? "has a full disk"
-                                                   : "is still catching up");
+        const char *problem = "is still catching up";
+        if (!kl_cluster_is_heard(missing)) {
+            problem = "does not answer";
+        } else if (missing->report.room > KL_ROOM_AMPLE) {
+            problem = "has a full disk";
+        }
+        kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node, problem);
     } else if (others <= voters / 2) {
         kl_buf_puts(why, "without it nobody can write: three servers can go on without one");
     } else if (lacking != NULL && lacking->report.files_missing < 0) {

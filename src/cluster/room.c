@@ -26,9 +26,10 @@ static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
         with[KL_ROOM_LOW] += counts && m->report.room <= KL_ROOM_LOW;
     }
     size_t needed = voters / 2 + 1;
-    return heard < needed || with[KL_ROOM_AMPLE] >= needed ? KL_ROOM_AMPLE
-           : with[KL_ROOM_LOW] >= needed                   ? KL_ROOM_LOW
-                                                           : KL_ROOM_NONE;
+    if (heard < needed || with[KL_ROOM_AMPLE] >= needed) {
+        return KL_ROOM_AMPLE;
+    }
+    return with[KL_ROOM_LOW] >= needed ? KL_ROOM_LOW : KL_ROOM_NONE;
 }
 
 static void note_own_room(struct kl_cluster *c, enum kl_room room) {
@@ -45,7 +46,13 @@ static void note_own_room(struct kl_cluster *c, enum kl_room room) {
 
 void kl__node_look_at_room(struct kl_cluster *c) {
     enum kl_room log = kl__raft_log_room(c->log);
-    note_own_room(c, log != KL_ROOM_AMPLE ? KL_ROOM_NONE : c->ops->room ? c->ops->room(c->ctx) : KL_ROOM_AMPLE);
+    enum kl_room own = KL_ROOM_AMPLE;
+    if (log != KL_ROOM_AMPLE) {
+        own = KL_ROOM_NONE;
+    } else if (c->ops->room) {
+        own = c->ops->room(c->ctx);
+    }
+    note_own_room(c, own);
     enum kl_room majority = room_of_majority(&c->state), before = atomic_exchange(&c->majority_room, majority);
     if (majority != KL_ROOM_AMPLE && before == KL_ROOM_AMPLE) {
         kl_log_error("cluster", "no majority has room on its disk: writes are refused until there is room again");

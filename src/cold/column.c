@@ -43,7 +43,10 @@ unsigned kl_cold__physical(struct kl_type t) {
     case KL_REPR_FLOAT64:
         return DOUBLE;
     case KL_REPR_DECIMAL:
-        return t.precision <= 9 ? INT32 : t.precision <= 18 ? INT64 : FIXED_LEN_BYTE_ARRAY;
+        if (t.precision <= 9) {
+            return INT32;
+        }
+        return t.precision <= 18 ? INT64 : FIXED_LEN_BYTE_ARRAY;
     case KL_REPR_UUID:
         return FIXED_LEN_BYTE_ARRAY;
     case KL_REPR_TEXT:
@@ -57,13 +60,11 @@ unsigned kl_cold__physical(struct kl_type t) {
 
 /* ---- levels and encodings ---- */
 
-static struct kl_slice levels_of(struct kl_reader *r) { return kl_read_bytes(r, kl_read_le32(r)); }
-
 /* Decodes n repetition or definition levels of `width` bits (1 or 2) into `out`. Returns false if the data is
  * malformed. */
 static bool read_levels(struct kl_reader *page, unsigned width, uint8_t *out, size_t n) {
     struct kl_reader r;
-    kl_reader_init(&r, levels_of(page));
+    kl_reader_init(&r, kl_read_bytes(page, kl_read_le32(page)));
     for (size_t i = 0; i < n && !r.failed;) {
         uint64_t head = kl_read_varint(&r), count = head >> 1;
         if (count == 0 || count > UINT32_MAX) {

@@ -142,9 +142,11 @@ enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_seg
 /* ---- reading a row group ---- */
 
 static enum kl_rc check_size(uint64_t have, uint64_t want, struct kl_err *err) {
-    return have == want ? KL_OK
-                        : kl_fail(err, KL_E_CORRUPT, "the file has %llu bytes, not %llu", (unsigned long long)have,
-                              (unsigned long long)want);
+    if (have != want) {
+        return kl_fail(
+            err, KL_E_CORRUPT, "the file has %llu bytes, not %llu", (unsigned long long)have, (unsigned long long)want);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc check_sum(uint64_t have, uint64_t want, struct kl_err *err) {

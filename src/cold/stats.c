@@ -117,7 +117,11 @@ static void close_bytes(struct kl_cold__stats *s) {
     if (text && s->max_cut) {
         s->max.len = whole_chars(s->max_bytes, s->max.len);
     }
-    if (s->max_cut && !(text ? raise_text : raise_bytes)(s->max_bytes, &s->max.len)) {
+    if (!s->max_cut) {
+        return;
+    }
+    bool raised = text ? raise_text(s->max_bytes, &s->max.len) : raise_bytes(s->max_bytes, &s->max.len);
+    if (!raised) {
         s->max = kl_val_null(s->type.id);
     }
 }

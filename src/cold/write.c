@@ -75,9 +75,10 @@ struct count {
 };
 
 static enum kl_rc count_begin(struct kl_sink *base, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return n == 1 && cols[0].type.id == KL_T_BIGINT
-               ? KL_OK
-               : kl_fail(err, KL_E_INTERNAL, "writing does not say how much was written");
+    if (n != 1 || cols[0].type.id != KL_T_BIGINT) {
+        return kl_fail(err, KL_E_INTERNAL, "writing does not say how much was written");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc count_row(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {

@@ -31,10 +31,13 @@ static enum kl_rc find_end(
 
 static const char *add_cell(struct kl_copy_reader *r, struct kl_slice text, bool quoted) {
     bool null = !quoted && kl_slice_eq_str(text, r->null_text);
-    return kl_copy__add_cell(r, (struct kl_copy_cell){null     ? KL_COPY_NULL
-                                                      : quoted ? KL_COPY_QUOTED
-                                                               : KL_COPY_PLAIN,
-                                    text});
+    enum kl_copy_kind kind = KL_COPY_PLAIN;
+    if (null) {
+        kind = KL_COPY_NULL;
+    } else if (quoted) {
+        kind = KL_COPY_QUOTED;
+    }
+    return kl_copy__add_cell(r, (struct kl_copy_cell){kind, text});
 }
 
 /* Splits a record that has no quotes into cells. Returns NULL on success, or an error message. */

@@ -197,7 +197,11 @@ enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     struct kl_copy_input *in = r->in;
     size_t end;
     KL_TRY(skip_between(r, err));
-    KL_TRY(r->format == KL_COPY_JSONL ? kl_copy_line_end(in, 0, &end, err) : object_end(r, &end, err));
+    if (r->format == KL_COPY_JSONL) {
+        KL_TRY(kl_copy_line_end(in, 0, &end, err));
+    } else {
+        KL_TRY(object_end(r, &end, err));
+    }
     r->seen = (struct kl_copy_seen){0};
     kl_arena_reset(&r->arena);
     r->n_cells = 0;

@@ -3,7 +3,7 @@
 #include "copy/copy.h"
 
 static int digit(char c, int base) {
-    int value = c >= '0' && c <= '9' ? c - '0' : (c | 32) >= 'a' && (c | 32) <= 'f' ? (c | 32) - 'a' + 10 : base;
+    int value = kl_hex_value(c);
     return value < base ? value : -1;
 }
 

@@ -37,7 +37,7 @@ bool kl_duck__error_breaks(const char *text) {
 /* Errors that need different wording, usually PostgreSQL's. Each pattern may occur anywhere in the first line of
  * DuckDB's message. */
 static const struct {
-    const char *contains, *instead;
+    const char *contains, *replacement;
     enum kl_rc rc;
 } phrases[] = {
     {"abs(-32768)", "smallint out of range", KL_E_TYPE},
@@ -123,7 +123,7 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
 static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
-            return kl_fail(err, phrases[i].rc, "%s", phrases[i].instead);
+            return kl_fail(err, phrases[i].rc, "%s", phrases[i].replacement);
         }
     }
     if (missing_column(line, err)) {

@@ -18,14 +18,13 @@
 #include <math.h>
 #include <stdio.h>
 
-static struct kl_duck *duck_of(duckdb_function_info info) { return kl_dk.scalar_function_get_extra_info(info); }
-
 #define fail kl_duck__function_fail
 
 /* Returns the running query. Session functions must not run while a statement is only being prepared; in that case,
  * sets an error and returns NULL. */
 static const struct kl_duck_query *running(duckdb_function_info info) {
-    const struct kl_duck_query *q = duck_of(info)->query;
+    const struct kl_duck *d = kl_dk.scalar_function_get_extra_info(info);
+    const struct kl_duck_query *q = d->query;
     if (!q) {
         fail(info, KL_E_INTERNAL, "a session function ran outside its query");
     }
@@ -472,6 +471,8 @@ enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err) {
     if (state == DuckDBSuccess) {
         state = kl_duck__register_texts(d);
     }
-    return state == DuckDBSuccess ? KL_OK
-                                  : kl_fail(err, KL_E_INTERNAL, "cannot register functions in the analytical engine");
+    if (state != DuckDBSuccess) {
+        return kl_fail(err, KL_E_INTERNAL, "cannot register functions in the analytical engine");
+    }
+    return KL_OK;
 }

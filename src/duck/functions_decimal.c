@@ -181,18 +181,14 @@ static duckdb_scalar_function make(
     return f;
 }
 
-static duckdb_state add(struct kl_duck *d, duckdb_scalar_function f) {
-    duckdb_state state = kl_dk.register_scalar_function(d->con, f);
-    kl_dk.destroy_scalar_function(&f);
-    return state;
-}
-
 static duckdb_state add_binary(
     struct kl_duck *d, const char *form, int scale, int result_scale, duckdb_scalar_function_t run) {
     duckdb_scalar_function f = make(d, form, scale, result_scale, run);
     add_parameter(f, kl_dk.create_decimal_type(38, (uint8_t)scale));
     add_parameter(f, kl_dk.create_decimal_type(38, (uint8_t)scale));
-    return add(d, f);
+    duckdb_state state = kl_dk.register_scalar_function(d->con, f);
+    kl_dk.destroy_scalar_function(&f);
+    return state;
 }
 
 /* Registers kl_dec_<scale> for DOUBLE, FLOAT and VARCHAR arguments. */

@@ -95,7 +95,9 @@ static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_s
         }
         KL_TRY(sink->row(sink, r->row, err));
         r->n_rows++;
-        KL_TRY(i % CHECK_ROWS == 0 || r->arena.used > CHECK_BYTES ? kl_duck__check(r->d, err) : KL_OK);
+        if (i % CHECK_ROWS == 0 || r->arena.used > CHECK_BYTES) {
+            KL_TRY(kl_duck__check(r->d, err));
+        }
     }
     return KL_OK;
 }

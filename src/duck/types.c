@@ -166,9 +166,12 @@ struct kl_type kl_duck__type_of(duckdb_logical_type t) {
 void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool for_others, struct kl_buf *out) {
     kl_buf_puts(out, "SELECT ");
     for (size_t i = 0; i < n; i++) {
-        const char *as = cols[i].type.id == KL_T_EMBEDDING              ? "FLOAT[]"
-                         : for_others && kl_duck_lacks(cols[i].type.id) ? "VARCHAR"
-                                                                        : NULL;
+        const char *as = NULL;
+        if (cols[i].type.id == KL_T_EMBEDDING) {
+            as = "FLOAT[]";
+        } else if (for_others && kl_duck_lacks(cols[i].type.id)) {
+            as = "VARCHAR";
+        }
         kl_buf_printf(out, "%s%s\"%.*s\"", i > 0 ? ", " : "", as ? "CAST(" : "", KL_FMT(cols[i].name));
         if (as) {
             kl_buf_printf(out, " AS %s) AS \"%.*s\"", as, KL_FMT(cols[i].name));

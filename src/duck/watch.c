@@ -38,13 +38,6 @@ static void look_at_all(void) {
     }
 }
 
-/* With the lock, which others get meanwhile. */
-static void trim(void) {
-    pthread_mutex_unlock(&watch.lock);
-    kl_duck__memory_trim();
-    pthread_mutex_lock(&watch.lock);
-}
-
 /* Runs the watchdog thread: checks the running queries periodically, and trims memory and sleeps when idle. */
 static void *watch_main(void *arg) {
     kl_thread_name("kl-watch");
@@ -52,7 +45,10 @@ static void *watch_main(void *arg) {
     pthread_mutex_lock(&watch.lock);
     while (!watch.stop) {
         if (!watch.running && ++idle == WATCH_IDLE_ROUNDS) {
-            trim();
+            /* Release the lock while trimming, so that queries can start meanwhile. */
+            pthread_mutex_unlock(&watch.lock);
+            kl_duck__memory_trim();
+            pthread_mutex_lock(&watch.lock);
             continue;
         }
         if (!watch.running && idle > WATCH_IDLE_ROUNDS) {

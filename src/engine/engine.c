@@ -83,7 +83,9 @@ static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
     kl__topics_open(e);
     KL_TRY(make_shards(e, err));
-    KL_TRY(e->follows ? KL_OK : mend_counter(e, err));
+    if (!e->follows) {
+        KL_TRY(mend_counter(e, err));
+    }
     e->first_id = kl_snowflake_next(e->o.ids);
     kl__admins_changed(e);
     KL_TRY(kl__retention_load(e, err));

@@ -66,6 +66,21 @@ static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
 }
 
 /* Returns the SQL command that error messages use for a transaction control statement. */
+static const char *transaction_command_name(enum kl_plan_kind kind) {
+    switch (kind) {
+    case KL_PLAN_COMMIT:
+        return "COMMIT";
+    case KL_PLAN_SAVEPOINT:
+        return "SAVEPOINT";
+    case KL_PLAN_RELEASE:
+        return "RELEASE";
+    default:
+        return "ROLLBACK";
+    }
+}
+
+/* Runs a statement that completes immediately on the event loop, and sets r->rc. Returns false if the statement is of
+ * another kind. */
 static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     switch (p->kind) {
@@ -74,11 +89,8 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_SAVEPOINT:
     case KL_PLAN_ROLLBACK_TO:
     case KL_PLAN_RELEASE:
-        r->rc = kl_fail(r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction",
-            p->kind == KL_PLAN_COMMIT      ? "COMMIT"
-            : p->kind == KL_PLAN_SAVEPOINT ? "SAVEPOINT"
-            : p->kind == KL_PLAN_RELEASE   ? "RELEASE"
-                                           : "ROLLBACK");
+        r->rc = kl_fail(
+            r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
         kl_err_hint(
             r->err, "%s", r->x->keep_transaction ? "No transaction is open. BEGIN starts one." : KL__ONE_REQUEST);
         return true;
@@ -206,7 +218,11 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
         kl__backup_schedule_start(r, s);
         return false;
     case KL_PLAN_ALTER_TOPIC:
-        (s->bound.plan->topic->change >= KL_TOPIC_SET_GROUP ? kl__topic_start(r) : kl__ddl_start(r, s));
+        if (s->bound.plan->topic->change >= KL_TOPIC_SET_GROUP) {
+            kl__topic_start(r);
+        } else {
+            kl__ddl_start(r, s);
+        }
         return false;
     default:
         kl__ddl_start(r, s);
@@ -291,7 +307,11 @@ static bool start_together(struct kl__run *r, const struct kl__stmt *s) {
         return false;
     }
     kl__run_enter(r);
-    (whole ? kl__txn_start_whole : kl__txn_start_steps)(r);
+    if (whole) {
+        kl__txn_start_whole(r);
+    } else {
+        kl__txn_start_steps(r);
+    }
     return true;
 }
 
@@ -403,9 +423,10 @@ static void next_statement(struct kl__run *r) {
 /* Checks that a request with a streamed body consists of a single COPY. Its idempotency key does not identify a stored
  * response, so the caller skips that lookup. */
 static enum kl_rc check_fed(struct kl__run *r) {
-    return r->n == 1 && r->stmts[0].bound.plan->kind == KL_PLAN_COPY
-               ? KL_OK
-               : kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy takes one statement: COPY .. FROM STDIN");
+    if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY) {
+        return kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy takes one statement: COPY .. FROM STDIN");
+    }
+    return KL_OK;
 }
 
 static void run_bound(struct kl__run *r) {
@@ -489,14 +510,17 @@ static void begin_request(struct kl__run *r) {
  * leader can serve the request instead. */
 enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err) {
     struct kl_cluster_state s;
-    KL_TRY(passed_on ? KL_OK : kl_cluster_check_majority(e->cluster, err));
+    if (!passed_on) {
+        KL_TRY(kl_cluster_check_majority(e->cluster, err));
+    }
     kl_cluster_state(e->cluster, &s);
     if (passed_on) {
         return kl_fail(err, KL_E_NOT_LEADER, "This server does not lead the cluster");
     }
-    return s.leader != 0 && s.role != KL_ROLE_LEADER
-               ? kl__fail_not_leader(e, err)
-               : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+    if (s.leader != 0 && s.role != KL_ROLE_LEADER) {
+        return kl__fail_not_leader(e, err);
+    }
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
 }
 
 /* Called when the read barrier completes or fails. Checks the caller again and then begins the request. */

@@ -81,8 +81,12 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
     struct kl_slice id = kl_slice_from(op->key, 1);
     struct kl_user old, now = {0};
     enum kl_rc rc = kl_user_get(f->engine->o.store, id, &f->writer->scratch, &old, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    KL_TRY(op->value.ptr != NULL ? kl_user_decode(id, op->value, &now, err) : KL_OK);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (op->value.ptr != NULL) {
+        KL_TRY(kl_user_decode(id, op->value, &now, err));
+    }
     f->admins_changed |= (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now);
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         kl_map_put(&f->users, id, f);
@@ -340,7 +344,11 @@ static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_e
         return KL_OK;
     }
     c.prev_seq = head.prev_seq;
-    c.op = head.tombstone ? KL_CHANGE_DELETE : head.prev_seq != 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
+    if (head.tombstone) {
+        c.op = KL_CHANGE_DELETE;
+    } else {
+        c.op = head.prev_seq != 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
+    }
     struct kl_arena_mark mark = kl_arena_mark(&f->writer->scratch);
     if (somebody_listens(f, &c)) {
         c.old_row = c.prev_seq != 0 ? find_old_row(f, &c) : KL_SLICE_NONE;
@@ -367,7 +375,9 @@ static enum kl_rc read_entry(struct follow *f, struct kl_slice bytes, visit_op *
         while ((rc = kl_entry_op(&f->entry, &op, err)) == KL_OK) {
             KL_TRY(visit(f, &op, err));
         }
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_E_END) {
+            return rc;
+        }
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -454,7 +464,9 @@ static enum kl_rc wait_for_room(const struct follow *f, struct kl_err *err) {
 static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, struct kl_err *err) {
     const struct kl_commit commit = {KL_SHARD_META, f->batch, f->last_seq};
     const int64_t seq = f->engine->shards[KL_SHARD_META].last_seq; /* highest _seq as of the previous entry */
-    KL_TRY(f->drafting ? wait_for_room(f, err) : KL_OK);
+    if (f->drafting) {
+        KL_TRY(wait_for_room(f, err));
+    }
     f->engine->applied = *at;
     if (f->drafting) { /* announce first, because the commit may contain rows that use the new definitions */
         kl_catalog_announce(f->engine->o.catalog);

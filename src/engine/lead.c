@@ -218,7 +218,11 @@ static void run_role(struct kl_task *t) {
         e->leads = x->leads;
         kl_log_info(TARGET, "this server %s", x->leads ? "leads" : "follows");
         kl__relay_lead(e, x->leads ? x->term : 0);
-        (x->leads ? begin_to_lead : begin_to_follow)(e);
+        if (x->leads) {
+            begin_to_lead(e);
+        } else {
+            begin_to_follow(e);
+        }
     }
     free(x);
 }
@@ -234,7 +238,10 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
 
 static enum kl_room look_at_room(void *ctx) {
     struct kl_store *s = ((struct kl_engine *)ctx)->o.store;
-    return kl_store_is_writable(s) ? KL_ROOM_AMPLE : kl_store_is_full(s) ? KL_ROOM_NONE : KL_ROOM_LOW;
+    if (kl_store_is_writable(s)) {
+        return KL_ROOM_AMPLE;
+    }
+    return kl_store_is_full(s) ? KL_ROOM_NONE : KL_ROOM_LOW;
 }
 
 /* Resets a follower's id generator after the clock was corrected backward. The generator is monotonic, so it would

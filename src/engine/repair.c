@@ -147,7 +147,9 @@ static enum kl_rc fetch_named(
     const struct named n = read_record(cf, key, record.value, &r->arena);
     kl_pinned_release(&record);
     if (n.file.path != NULL && !n.is_new && kl__replica_is_missing(e, &n.file)) {
-        KL_TRY(kl_store_is_writable(e->o.store) ? KL_OK : kl_fail(err, KL_E_DISK_FULL, "the disk is full"));
+        if (!kl_store_is_writable(e->o.store)) {
+            return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
+        }
         KL_TRY(kl__replica_need(e, &n.file, NULL, err));
         if (kl__replica_is_missing(e, &n.file)) {
             return kl_fail(err, KL_E_IO, "the folder of storage '%s' cannot be used", n.file.storage_id);

@@ -227,7 +227,9 @@ static enum kl_rc prune_samples(
         oldest = kl_parse_i64(kl_slice(id.s, TIME_DIGITS), &ms) ? ms : INT64_MAX;
     }
     src->close(src);
-    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
     for (int i = 0; e->o.dba_stats_days > 0 && i < PRUNE_STEPS && oldest < cut && !e->stopping; i++) {
         char sql[128];
         oldest = KL_MIN(cut, oldest + PRUNE_STEP_MS);

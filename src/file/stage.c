@@ -66,9 +66,12 @@ enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name
     s->digest = EVP_MD_CTX_new();
     s->checksum = XXH3_createState();
     s->fd = open(s->path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    enum kl_rc rc = s->fd < 0                      ? fail_write(s, errno, err)
-                    : kl_process_needs_file(s->fd) ? kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again")
-                                                   : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (s->fd < 0) {
+        rc = fail_write(s, errno, err);
+    } else if (kl_process_needs_file(s->fd)) {
+        rc = kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again");
+    }
     if (rc == KL_OK && (s->digest == NULL || s->checksum == NULL || XXH3_64bits_reset(s->checksum) != XXH_OK ||
                            EVP_DigestInit_ex(s->digest, EVP_sha256(), NULL) != 1)) {
         rc = kl_fail(err, KL_E_NOMEM, "out of memory");

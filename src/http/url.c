@@ -27,7 +27,9 @@ static bool host_ok(struct kl_slice host) {
 /* Validates the host and port, and stores them in `ret`. Port 0 selects the default: 443 for TLS, which a proxy usually
  * serves, and the server's own port for plain HTTP. */
 static enum kl_rc fill(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err) {
-    port = port != 0 ? port : ret->tls ? 443 : KL_URL_DEFAULT_PORT;
+    if (port == 0) {
+        port = ret->tls ? 443 : KL_URL_DEFAULT_PORT;
+    }
     if (!host_ok(host) || host.len >= sizeof(ret->host)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "not a host name: \"%.*s\"", KL_FMT(host));
     }

@@ -173,12 +173,12 @@ void kl_live__encode_change(struct kl_buf *out, struct kl_slice id, struct kl_sl
 /* ---- acknowledgement and batches ---- */
 
 static struct kl_msg_batch_control batch_control(uint32_t num, bool has_more, int64_t last_seq) {
-    return (struct kl_msg_batch_control){.batch_num = num,
-        .has_more = has_more,
-        .status = !has_more  ? "ready"
-                  : num == 0 ? "loading"
-                             : "loading_batch",
-        .last_seq_id = last_seq};
+    const char *status = "ready";
+    if (has_more) {
+        status = num == 0 ? "loading" : "loading_batch";
+    }
+    return (struct kl_msg_batch_control){
+        .batch_num = num, .has_more = has_more, .status = status, .last_seq_id = last_seq};
 }
 
 /* Returns the result column that `o` refers to by name or position. Returns NULL if there is none, for example because

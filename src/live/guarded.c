@@ -56,12 +56,6 @@ static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t
     return last;
 }
 
-static void note_update(struct history *h, const struct kl_live__versions *v) {
-    for (size_t i = 0; i < v->table->n_cols; i++) {
-        h->changed[i] = kl_val_same(&v->old.vals[i], &v->new_row.vals[i]) ? h->changed[i] : v->change->seq;
-    }
-}
-
 /* ---- at a sync point ---- */
 
 void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
@@ -130,13 +124,21 @@ static void follow_change(
     if (unknown) {
         h->since = c->seq;
     } else if (c->op == KL_CHANGE_UPDATE) {
-        note_update(h, &v);
+        for (size_t i = 0; i < v.table->n_cols; i++) {
+            if (!kl_val_same(&v.old.vals[i], &v.new_row.vals[i])) {
+                h->changed[i] = c->seq;
+            }
+        }
     }
     if (p == NULL || h->all_stale) {
         h->steps -= v.table != NULL ? kl_live__change_steps(c, ++h->n_changes, 0) : 0;
         return;
     }
-    unknown ? kl_live__registry_find_partition(r, p) : kl_live__registry_find_versions(r, p, &v);
+    if (unknown) {
+        kl_live__registry_find_partition(r, p);
+    } else {
+        kl_live__registry_find_versions(r, p, &v);
+    }
     h->steps -= kl_live__change_steps(c, ++h->n_changes, r->n_matches);
     h->all_stale = unknown;
     for (size_t i = 0; i < r->n_matches; i++) {

@@ -73,22 +73,17 @@ static void run_wake(struct kl_task *t) {
     kl_live__hub_end(h);
 }
 
-/* Moves a queue to the start of its array once more than half of the entries are done, so that it does not grow for
- * ever while it never empties. */
-static void reuse_room(void *entries, size_t entry_bytes, size_t *first, size_t *n) {
-    if (*first > *n / 2) {
-        *n -= *first;
-        memmove(entries, (char *)entries + *first * entry_bytes, *n * entry_bytes);
-        *first = 0;
-    }
-}
-
 void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
     if (c->to_wake) {
         return;
     }
     c->to_wake = true;
-    reuse_room(h->to_wake, sizeof(*h->to_wake), &h->first_to_wake, &h->n_to_wake);
+    /* Compact the queue once over half of it is processed, so that it stays bounded even if it never empties. */
+    if (h->first_to_wake > h->n_to_wake / 2) {
+        h->n_to_wake -= h->first_to_wake;
+        memmove(h->to_wake, h->to_wake + h->first_to_wake, h->n_to_wake * sizeof(*h->to_wake));
+        h->first_to_wake = 0;
+    }
     KL_GROW(h->to_wake, h->cap_to_wake, h->n_to_wake + 1);
     h->to_wake[h->n_to_wake++] = c;
     if (!h->working) {

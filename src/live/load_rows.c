@@ -113,7 +113,9 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
         return KL_OK;
     }
     *ret = false;
-    KL_TRY(ld->group->query->plan->guard != NULL ? kl_live__policies_need_resync(ld, ret) : KL_OK);
+    if (ld->group->query->plan->guard != NULL) {
+        KL_TRY(kl_live__policies_need_resync(ld, ret));
+    }
     return *ret || ld->group->query->plan->live->keyed ? KL_OK : has_open_chain(ld, ret);
 }
 
@@ -140,9 +142,10 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     ld->acked = catch_up || (ld->continues && !ld->resync);
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
     ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->o.max_snapshot_ms : INT64_MAX;
-    ld->phase = catch_up ? KL_LIVE__CHANGES : ld->mode == KL_LIVE__LOAD_RESUME ? KL_LIVE__MIXED : KL_LIVE__ROWS;
-    if (catch_up && kl_live__load_sets_differ(ld)) {
-        ld->phase = KL_LIVE__LEFT_CHANGED;
+    if (catch_up) {
+        ld->phase = kl_live__load_sets_differ(ld) ? KL_LIVE__LEFT_CHANGED : KL_LIVE__CHANGES;
+    } else {
+        ld->phase = ld->mode == KL_LIVE__LOAD_RESUME ? KL_LIVE__MIXED : KL_LIVE__ROWS;
     }
     return KL_OK;
 }
@@ -163,7 +166,9 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
         KL_TRY(kl_live__reader_test(ld, r, &match));
         bool full = match && (n >= most || ld->rows.len >= KL_LIVE__BATCH_BYTES);
         if (full || is_due(ld, began)) {
-            KL_TRY(n > 0 || !ld->acked ? add_batch(ld, true, last) : KL_OK);
+            if (n > 0 || !ld->acked) {
+                KL_TRY(add_batch(ld, true, last));
+            }
             n = 0;
             if (kl_live__load_page_full(ld)) {
                 return KL_OK; /* the next step starts after the cursor, so it reads this row again */
@@ -195,7 +200,10 @@ static enum kl_live__change resumed_change(
     if (r->origin > ld->maybe_from) {
         return KL_LIVE__NOTHING;
     }
-    return r->row.deleted ? deletion(ld, r) : match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
+    if (r->row.deleted) {
+        return deletion(ld, r);
+    }
+    return match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
 }
 
 /* Returns the kind of change to send in a catch-up. `known` is true if the client may have an earlier version of the
@@ -205,7 +213,10 @@ static enum kl_live__change caught_up_change(
     if (r->row.deleted) {
         return known ? deletion(ld, r) : KL_LIVE__NOTHING;
     }
-    return match ? (known ? KL_LIVE__UPDATE : KL_LIVE__INSERT) : known ? KL_LIVE__DELETE_KEY : KL_LIVE__NOTHING;
+    if (match) {
+        return known ? KL_LIVE__UPDATE : KL_LIVE__INSERT;
+    }
+    return known ? KL_LIVE__DELETE_KEY : KL_LIVE__NOTHING;
 }
 
 /* Performs one step of a catch-up: adds a change message for each relevant row version until the page is full or the
@@ -308,9 +319,13 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld) {
     }
     enum kl_rc rc = kl_live__reader_open(ld, &r, rows_after_cursor(ld, ld->phase != KL_LIVE__ROWS));
     if (rc == KL_OK) {
-        rc = ld->phase == KL_LIVE__ROWS    ? read_rows(ld, &r)
-             : ld->phase == KL_LIVE__MIXED ? read_mixed(ld, &r)
-                                           : read_changes(ld, &r);
+        if (ld->phase == KL_LIVE__ROWS) {
+            rc = read_rows(ld, &r);
+        } else if (ld->phase == KL_LIVE__MIXED) {
+            rc = read_mixed(ld, &r);
+        } else {
+            rc = read_changes(ld, &r);
+        }
     }
     kl_live__reader_close(&r);
     return rc;

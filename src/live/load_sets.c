@@ -134,7 +134,9 @@ static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reade
     struct kl_live__row row = r->row;
     bool entered = ld->phase == KL_LIVE__ENTERED, by_both, match = true;
     KL_TRY(is_shown(ld, entered ? ld->old_sets : ld->sets, row.vals, &by_both));
-    KL_TRY(!by_both && ld->phase != KL_LIVE__LEFT_CHANGED ? kl_live__reader_test(ld, r, &match) : KL_OK);
+    if (!by_both && ld->phase != KL_LIVE__LEFT_CHANGED) {
+        KL_TRY(kl_live__reader_test(ld, r, &match));
+    }
     if (by_both || !match || r->origin > ld->from) {
         return KL_OK;
     }
@@ -151,7 +153,9 @@ static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reade
  * initial rows, and only the newest if it specified last_rows. */
 static enum kl_rc next_phase(struct kl_live__load *ld) {
     bool differs = true;
-    KL_TRY(ld->phase == KL_LIVE__LEFT_CHANGED ? may_differ(ld, &differs) : KL_OK);
+    if (ld->phase == KL_LIVE__LEFT_CHANGED) {
+        KL_TRY(may_differ(ld, &differs));
+    }
     ld->phase = !differs || ld->phase == KL_LIVE__ENTERED || (ld->phase == KL_LIVE__LEFT && !ld->sub->snapshot)
                     ? KL_LIVE__CHANGES
                     : ld->phase + 1;

@@ -94,7 +94,9 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
             return rc == KL_E_COSTLY ? KL_E_DECLINED : rc;
         }
     }
-    KL_TRY(*ret ? kl_live__query_test(g->query, row, &r->arena, ret, err) : KL_OK);
+    if (*ret) {
+        KL_TRY(kl_live__query_test(g->query, row, &r->arena, ret, err));
+    }
     kl_arena_rewind(&r->arena, mark);
     return KL_OK;
 }
@@ -140,7 +142,11 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     if (!is && !was) {
         return;
     }
-    struct kl_frame *event = find_event(r, g, v, is ? (was ? KIND_UPDATE : KIND_INSERT) : KIND_DELETE);
+    int kind = KIND_DELETE;
+    if (is) {
+        kind = was ? KIND_UPDATE : KIND_INSERT;
+    }
+    struct kl_frame *event = find_event(r, g, v, kind);
     if (event == NULL) {
         kl_live__batch_error(r, g, "SUBSCRIPTION_FAILED", "a change is too large for one message");
         return;

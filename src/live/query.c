@@ -258,7 +258,13 @@ static enum kl_rc test_slots(const struct kl_expr *condition, const int16_t *col
     }
     for (size_t i = 0; i < n; i++) {
         int c = cols[i];
-        slots[i] = c >= 0 ? row->vals[c] : c == KL_COL_SEQ ? kl_val_i64(row->seq) : kl_val_bool(row->deleted);
+        if (c >= 0) {
+            slots[i] = row->vals[c];
+        } else if (c == KL_COL_SEQ) {
+            slots[i] = kl_val_i64(row->seq);
+        } else {
+            slots[i] = kl_val_bool(row->deleted);
+        }
     }
     ev->row = slots;
     return kl_expr_test_row(condition, ev, ret, err);

@@ -93,7 +93,10 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
         scan.filter_ranges = &r->range;
         rc = has_index_path(q->plan) ? open_by_index(ld, r, &scan, read.sets) : rc;
     }
-    KL_TRY(rc == KL_E_DECLINED ? kl_engine_scan(ld->live->engine, &scan, &r->source, &ld->err) : rc);
+    if (rc == KL_E_DECLINED) {
+        rc = kl_engine_scan(ld->live->engine, &scan, &r->source, &ld->err);
+    }
+    KL_TRY(rc);
     r->mark = kl_arena_mark(&ld->arena);
     return KL_OK;
 }

@@ -362,11 +362,13 @@ static void rebind_query(struct kl_live__rerun *r) {
     enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, &session, &q, &err);
     if (rc != KL_OK) {
         kl_err_prefix(&err, "a table was altered or dropped");
-        end_subscribers(r,
-            rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED"
-            : rc == KL_E_NOT_FOUND       ? "NOT_FOUND"
-                                         : "SCHEMA_CHANGED",
-            err.msg);
+        const char *code = "SCHEMA_CHANGED";
+        if (rc == KL_E_PERMISSION_DENIED) {
+            code = "UNAUTHORIZED";
+        } else if (rc == KL_E_NOT_FOUND) {
+            code = "NOT_FOUND";
+        }
+        end_subscribers(r, code, err.msg);
         return;
     }
     /* If the query did not depend on the session before, its subscribers may have different sessions and can no longer

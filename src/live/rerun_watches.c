@@ -4,10 +4,6 @@
 
 #define READ_BYTES 256 /* estimated memory for one watched read, including its bucket and its interval */
 
-static struct kl_live__reads copy_reads(const struct kl_read *reads, size_t n) {
-    return (struct kl_live__reads){n > 0 ? memcpy(kl_xmalloc(n * sizeof(*reads)), reads, n * sizeof(*reads)) : NULL, n};
-}
-
 static bool are_watched(const struct kl_live__watch *w, const struct kl_read *reads, size_t n) {
     bool same = n == w->reads.n;
     for (size_t i = 0; same && i < n; i++) {
@@ -18,7 +14,10 @@ static bool are_watched(const struct kl_live__watch *w, const struct kl_read *re
 
 static void give_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
     free(w->wanted.at); /* may be left over from a run whose request was never posted */
-    w->wanted = copy_reads(reads, n);
+    w->wanted = (struct kl_live__reads){.n = n};
+    if (n > 0) {
+        w->wanted.at = memcpy(kl_xmalloc(n * sizeof(*reads)), reads, n * sizeof(*reads));
+    }
     w->task = task;
     w->unwatched_ns = 0;
 }

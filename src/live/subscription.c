@@ -105,12 +105,14 @@ enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct
         kl_map_put(&l->held_kb, user, (void *)all);
     }
     pthread_mutex_unlock(&l->lock);
-    s->held_kb = fits ? (uint32_t)kb : s->held_kb;
-    return fits ? KL_OK
-                : kl_fail(err, KL_E_TOO_LARGE,
-                      "the queries and policy subqueries of one user's subscriptions may take %d MB: end some "
-                      "subscriptions",
-                      USER_HELD_MB);
+    if (fits) {
+        s->held_kb = (uint32_t)kb;
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_TOO_LARGE,
+        "the queries and policy subqueries of one user's subscriptions may take %d MB: end some "
+        "subscriptions",
+        USER_HELD_MB);
 }
 
 /* Removes the subscription from its user's memory total and subscription count. */

@@ -13,7 +13,10 @@
 /* ---- system.live ---- */
 
 static const char *state_name(int state) {
-    return state == KL_LIVE__LIVE ? "active" : state == KL_LIVE__BEHIND ? "catching_up" : "loading";
+    if (state == KL_LIVE__LIVE) {
+        return "active";
+    }
+    return state == KL_LIVE__BEHIND ? "catching_up" : "loading";
 }
 
 /* Writes the subscription's live_id, which has the form <user>-<connection>-<subscription>. */
@@ -138,8 +141,10 @@ enum kl_rc kl_live__live_rows(
     kl_buf_deinit(&v.opts);
     kl_buf_deinit(&v.query);
     kl_buf_deinit(&v.wrapped);
-    return rc != KL_OK ? kl_fail(err, rc, "the list of live queries does not fit into the memory of one statement")
-                       : KL_OK;
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, "the list of live queries does not fit into the memory of one statement");
+    }
+    return KL_OK;
 }
 
 /* ---- requests to end subscriptions of one client ---- */

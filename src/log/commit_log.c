@@ -66,9 +66,10 @@ enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct k
     ret->number = kl_read_le64(&v);
     ret->time_us = v.ptr < v.end ? (int64_t)kl_read_le64(&v) : 0;
     bool bad = k.failed || k.ptr != k.end || v.failed || version != 1 || ret->shard >= MAX_SHARDS;
-    return bad || ret->last_seq < 0 || ret->last_seq > KL_SEQ_MAX
-               ? kl_fail(err, KL_E_CORRUPT, "state record of shard %u cannot be read", ret->shard)
-               : KL_OK;
+    if (bad || ret->last_seq < 0 || ret->last_seq > KL_SEQ_MAX) {
+        return kl_fail(err, KL_E_CORRUPT, "state record of shard %u cannot be read", ret->shard);
+    }
+    return KL_OK;
 }
 
 /* ---- applying a replicated log ---- */
@@ -90,7 +91,11 @@ enum kl_rc kl_commit_log_apply(struct kl_commit_log *l, const struct kl_position
     kl_batch_save_point(batches[0]);
     kl_batch_put(batches[0], KL_CF_META, kl_slice(applied_key, 1), kl_slice(value, sizeof(value)));
     enum kl_rc rc = kl_store_commit(l->store, batches, n, l->sync, err);
-    (rc == KL_OK ? kl_batch_forget : kl_batch_rollback)(batches[0]); /* it may be tried again */
+    if (rc == KL_OK) {
+        kl_batch_forget(batches[0]);
+    } else {
+        kl_batch_rollback(batches[0]); /* restore the batch, because the caller may retry */
+    }
     return rc;
 }
 
@@ -197,7 +202,9 @@ enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_
     struct kl_position at;
     KL_ASSERT(shard < MAX_SHARDS);
     enum kl_rc rc = read_applied(l->store, false, &at, &l->applied_seq, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     rc = kl_store_get(l->store, NULL, KL_CF_META, state_key(shard, key), &p, err);
     if (rc == KL_OK) {
         rc = kl__state_decode(state_key(shard, key), p.value, &state, err);

@@ -146,9 +146,10 @@ enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_
     if (ret->sections.failed || version == 0) {
         return fail_damaged(err);
     }
-    return version == VERSION
-               ? KL_OK
-               : kl_fail(err, KL_E_UNSUPPORTED, "the log has an entry of version %u, made by a newer KalamDB", version);
+    if (version != VERSION) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "the log has an entry of version %u, made by a newer KalamDB", version);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_entry_section(struct kl_entry *e, struct kl_err *err) {

@@ -38,7 +38,9 @@ enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err) 
 enum kl_rc kl_format_load(struct kl_store *s, bool clustered, struct kl_err *err) {
     unsigned format = KL_FORMAT_FIRST;
     enum kl_rc rc = kl_format_get(s, &format, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     kl_format_use(clustered ? format : kl_format_newest());
     return KL_OK;
 }

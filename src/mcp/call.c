@@ -106,9 +106,12 @@ static void put_failure(struct kl_mcp__call *c) {
     } else if (!c->is_resource) {
         put_tool_result(c);
     } else {
-        enum kl_mcp__error code = c->rc == KL_E_NOT_FOUND && !c->is_modern ? KL_MCP__NO_RESOURCE
-                                  : kl_rc_http_status(c->rc) < 429         ? KL_MCP__INVALID_PARAMS
-                                                                           : KL_MCP__INTERNAL_ERROR;
+        enum kl_mcp__error code = KL_MCP__INTERNAL_ERROR;
+        if (c->rc == KL_E_NOT_FOUND && !c->is_modern) {
+            code = KL_MCP__NO_RESOURCE;
+        } else if (kl_rc_http_status(c->rc) < 429) {
+            code = KL_MCP__INVALID_PARAMS;
+        }
         kl_mcp__put_error(c, 200, code, text, KL_SLICE_NONE);
     }
 }
@@ -125,8 +128,10 @@ static void send_answer(struct kl_mcp__call *c) {
         r->err = c->err;
     } else if (c->rc != KL_OK) {
         put_failure(c);
+    } else if (c->is_resource) {
+        put_resource(c);
     } else {
-        (c->is_resource ? put_resource : put_tool_result)(c);
+        put_tool_result(c);
     }
     kl_mcp__answer_deinit(&c->answer);
     r->ops->done(r);
@@ -161,7 +166,10 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     }
     c->logged.rows_read = rc == KL_OK && !c->is_described ? c->answer.n_rows : 0;
     c->logged.change = c->exec.change;
-    c->logged.error = rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(c->err.msg[0] != '\0' ? c->err.msg : kl_rc_name(rc));
+    c->logged.error = KL_SLICE_NONE;
+    if (rc != KL_OK) {
+        c->logged.error = kl_slice_str(c->err.msg[0] != '\0' ? c->err.msg : kl_rc_name(rc));
+    }
     c->logged.done = on_call_ended;
     kl_engine_call_end(c->r->engine, &c->logged);
 }
@@ -222,9 +230,10 @@ static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, 
 /* Adds a row to the result. If the result is full, returns an error to stop the query; on_executed treats that error as
  * success. */
 static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    return kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "the answer of the tool is full");
+    if (!kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the answer of the tool is full");
+    }
+    return KL_OK;
 }
 
 static void end_rows(struct kl_sink *s, uint64_t n) {}

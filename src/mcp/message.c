@@ -91,10 +91,13 @@ static enum kl_rc check_scope(struct kl_mcp__call *c) {
         return KL_OK;
     }
     c->r->missing_scopes = wanted & ~(unsigned)KL_AGENT_WRITE_SHARED;
-    kl_fail(&c->err, KL_E_SCOPE, "This token lacks the scope %s",
-        wanted & KL_AGENT_WRITE    ? "write"
-        : wanted & KL_AGENT_DEFINE ? "define"
-                                   : "topic");
+    const char *scope = "topic";
+    if (wanted & KL_AGENT_WRITE) {
+        scope = "write";
+    } else if (wanted & KL_AGENT_DEFINE) {
+        scope = "define";
+    }
+    kl_fail(&c->err, KL_E_SCOPE, "This token lacks the scope %s", scope);
     kl_err_hint(&c->err, "Ask the user for a token that has it.");
     return KL_E_SCOPE;
 }

@@ -160,7 +160,7 @@ enum action { SEND, RECEIVE, ACK, ADD_QUERY, DROP_QUERY };
 enum argument { VALUE = 1, KEY = 2, GROUP = 4, OFFSET = 8, PARTITION = 16, NAME = 32, SQL = 64 };
 static const struct {
     const char *name, *statement, *usage;
-    unsigned needs, may_have;
+    unsigned required, optional;
 } actions[] = {
     [SEND] = {"send", "PUBLISH TO ", "value, and perhaps key", VALUE, KEY},
     [RECEIVE] = {"receive", "CONSUME FROM ", "perhaps group", 0, GROUP},
@@ -179,9 +179,10 @@ static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
     for (size_t i = 0; i < KL_LEN(actions); i++) {
         if (kl_slice_eq_str(args->action, actions[i].name)) {
             *ret = (enum action)i;
-            return (given & ~actions[i].may_have) == actions[i].needs
-                       ? KL_OK
-                       : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s takes %s", actions[i].name, actions[i].usage);
+            if ((given & ~actions[i].optional) != actions[i].required) {
+                return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s takes %s", actions[i].name, actions[i].usage);
+            }
+            return KL_OK;
         }
     }
     return kl_fail(&c->err, KL_E_INVALID_INPUT, "action must be send, receive, ack, add_query or drop_query");

@@ -98,11 +98,16 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
 }
 
 static const char *kind_of(const struct kl_table *t) {
-    return t->type == KL_TABLE_VIEW     ? "view"
-           : t->type == KL_TABLE_SYSTEM ? "system"
-           : t->type == KL_TABLE_STREAM ? (kl_table_is_shared(t) ? "shared stream" : "private stream")
-           : kl_table_is_shared(t)      ? "shared"
-                                        : "private";
+    if (t->type == KL_TABLE_VIEW) {
+        return "view";
+    }
+    if (t->type == KL_TABLE_SYSTEM) {
+        return "system";
+    }
+    if (t->type == KL_TABLE_STREAM) {
+        return kl_table_is_shared(t) ? "shared stream" : "private stream";
+    }
+    return kl_table_is_shared(t) ? "shared" : "private";
 }
 
 /* Adds one table to the listing, with its name, kind, columns, supported search modes and comment. */
@@ -119,7 +124,12 @@ static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
         kl_buf_puts(&columns, ", PRIMARY KEY ");
         put_names(&columns, t, t->pk, t->n_pk);
     }
-    const char *search = has_text && has_vector ? "text, vector" : has_text ? "text" : has_vector ? "vector" : NULL;
+    const char *search = NULL;
+    if (has_text) {
+        search = has_vector ? "text, vector" : "text";
+    } else if (has_vector) {
+        search = "vector";
+    }
     const struct kl_val row[] = {kl_val_text(t->qualified), kl_val_text(kl_slice_str(kind_of(t))),
         kl_val_text(kl_buf_view(&columns)), search != NULL ? kl_val_text(kl_slice_str(search)) : kl_val_null(KL_T_TEXT),
         t->comment != NULL ? kl_val_text(kl_slice_str(t->comment)) : kl_val_null(KL_T_TEXT)};
@@ -295,10 +305,11 @@ static enum kl_rc find_embedding(struct kl_mcp__call *c, const struct kl_table *
             return KL_OK;
         }
     }
-    return other == 0
-               ? kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no embeddings: search by text", KL_FMT(t->qualified))
-               : kl_fail(&c->err, KL_E_INVALID_INPUT, "vector has %lld numbers; the embeddings of %.*s have %lld", dim,
-                     KL_FMT(t->qualified), other);
+    if (other == 0) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no embeddings: search by text", KL_FMT(t->qualified));
+    }
+    return kl_fail(&c->err, KL_E_INVALID_INPUT, "vector has %lld numbers; the embeddings of %.*s have %lld", dim,
+        KL_FMT(t->qualified), other);
 }
 
 /* Returns the distance operator that the column's HNSW index supports, or the cosine operator if it has no index. */
@@ -306,7 +317,10 @@ static const char *distance_operator(const struct kl_table *t, size_t col) {
     for (size_t i = 0; i < t->n_indexes; i++) {
         if (t->indexes[i].method == KL_INDEX_HNSW && t->indexes[i].cols[0] == col) {
             enum kl_metric metric = kl_index_hnsw(&t->indexes[i]).metric;
-            return metric == KL_METRIC_L2 ? "<->" : metric == KL_METRIC_COSINE ? "<=>" : "<#>";
+            if (metric == KL_METRIC_L2) {
+                return "<->";
+            }
+            return metric == KL_METRIC_COSINE ? "<=>" : "<#>";
         }
     }
     return "<=>";

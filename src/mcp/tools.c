@@ -228,8 +228,10 @@ static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) 
 static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
     struct kl_slice copy = kl_arena_dup(c->r->arena, json); /* parse a copy, because the parser modifies its input */
     struct kl_msg_params params = {0};
-    KL_TRY(copy.ptr != NULL ? kl_msg_read_params((char *)copy.ptr, copy.len, c->r->arena, &params, &c->err)
-                            : kl_mcp__no_memory(&c->err));
+    if (copy.ptr == NULL) {
+        return kl_mcp__no_memory(&c->err);
+    }
+    KL_TRY(kl_msg_read_params((char *)copy.ptr, copy.len, c->r->arena, &params, &c->err));
     ret->params = params.vals;
     ret->n_params = params.n;
     return KL_OK;
@@ -252,7 +254,9 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
     }
     args->statements = KL_ARENA_ARRAY(c->r->arena, struct kl_exec_part, (size_t)n);
     args->n_statements = 0;
-    KL_TRY(args->statements != NULL ? KL_OK : kl_mcp__no_memory(&c->err));
+    if (args->statements == NULL) {
+        return kl_mcp__no_memory(&c->err);
+    }
     if (!is_array) {
         return read_statement(c, json, &args->statements[args->n_statements++]);
     }
@@ -271,9 +275,10 @@ static enum kl_rc read_whole(
     if (!parse_whole(json, ret) || *ret < 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a whole number, 0 or more", p->name);
     }
-    return p->most == 0 || (size_t)*ret <= p->most
-               ? KL_OK
-               : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
+    if (p->most != 0 && (size_t)*ret > p->most) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
+    }
+    return KL_OK;
 }
 
 /* Validates one non-null argument according to its kind, and stores it in its field `ret`. */

@@ -451,9 +451,10 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
     }
     w->has_known = dot != NULL;
     w->since = text.len > 0 ? w->since : -1;
-    return is_valid || text.len == 0
-               ? KL_OK
-               : kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor of an earlier answer, or \"0\"");
+    if (!is_valid && text.len > 0) {
+        return kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor of an earlier answer, or \"0\"");
+    }
+    return KL_OK;
 }
 
 /* Decides whether the query is tracked row by row. If its columns lack the primary key, a deleted row could not be

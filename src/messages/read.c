@@ -365,12 +365,6 @@ static enum kl_rc read_number(struct reader *r, struct kl_val *ret) {
     return KL_OK;
 }
 
-static struct kl_val open_text(struct kl_slice s) {
-    struct kl_val v = kl_val_text(s);
-    v.flags |= KL_VAL_UNKNOWN;
-    return v;
-}
-
 /* Converts {"type":"Buffer","data":[1,2]} to BYTES, so that it cannot be stored as JSON text in a column of another
  * type. Any other array or object is left unchanged. */
 static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
@@ -399,7 +393,8 @@ static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     char c = peek(r);
     if (c == '"') {
         KL_TRY(read_string(r, &text));
-        *ret = open_text(text);
+        *ret = kl_val_text(text);
+        ret->flags |= KL_VAL_UNKNOWN;
         return KL_OK;
     }
     if (c == '-' || is_digit(c)) {

@@ -193,14 +193,16 @@ static int64_t reported_ns(const struct kl_net__request *r, int64_t end_ns) {
 void kl_net__ended(struct kl_net__request *r, int status, const char *code, const char *message) {
     const struct kl_exec *x = &r->exec;
     int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
+    struct kl_slice sql = KL_SLICE_NONE;
+    if (x->parts != NULL) {
+        sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
+    }
     kl_engine_request_ended(
         r->loop->net->o.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),
                                     .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
                                     .address = kl_slice_str(r->ip_text),
                                     .path = r->path,
-                                    .sql = x->parts == NULL        ? KL_SLICE_NONE
-                                           : x->failed_sql.len > 0 ? x->failed_sql
-                                                                   : x->parts[0].sql,
+                                    .sql = sql,
                                     .code = kl_slice_str(code),
                                     .error = kl_slice_str(message),
                                     .status = status,
@@ -266,12 +268,18 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     }
     kl_net__count_error(r, rc);
     if (r->auth_envelope) {
-        const char *code = status == 401                    ? "unauthorized"
-                           : status == 403                  ? "forbidden"
-                           : status == 429                  ? "rate_limited"
-                           : status == 503                  ? "overloaded"
-                           : status == 400 || status == 415 ? "invalid_input"
-                                                            : "internal_error";
+        const char *code = "internal_error";
+        if (status == 401) {
+            code = "unauthorized";
+        } else if (status == 403) {
+            code = "forbidden";
+        } else if (status == 429) {
+            code = "rate_limited";
+        } else if (status == 503) {
+            code = "overloaded";
+        } else if (status == 400 || status == 415) {
+            code = "invalid_input";
+        }
         kl_net__respond_error(r, status, code, err.msg);
         return;
     }

@@ -67,9 +67,14 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
  * updated first. */
 static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
     struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
-    KL_TRY(kl_agent_is_secret(token) ? kl_agent_wrong_door(err) : KL_OK);
-    KL_TRY(kl_oidc_is_foreign(l->net->o.oidc, token) ? verify_foreign(&l->net->o, token, arena, ret, err)
-                                                     : verify_own(l, token, arena, ret, err));
+    if (kl_agent_is_secret(token)) {
+        KL_TRY(kl_agent_wrong_door(err));
+    }
+    if (kl_oidc_is_foreign(l->net->o.oidc, token)) {
+        KL_TRY(verify_foreign(&l->net->o, token, arena, ret, err));
+    } else {
+        KL_TRY(verify_own(l, token, arena, ret, err));
+    }
     if (ret->has_new_email) {
         return KL_OK;
     }
@@ -286,10 +291,13 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
 void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
     struct kl_slice address = kl_net__own_address(r);
     struct kl_buf text = {0};
-    kl_buf_printf(&text, "Bearer %sscope=\"",
-        scopes != 0                        ? "error=\"insufficient_scope\", "
-        : r->headers.authorization.len > 0 ? "error=\"invalid_token\", "
-                                           : "");
+    const char *error = "";
+    if (scopes != 0) {
+        error = "error=\"insufficient_scope\", ";
+    } else if (r->headers.authorization.len > 0) {
+        error = "error=\"invalid_token\", ";
+    }
+    kl_buf_printf(&text, "Bearer %sscope=\"", error);
     kl_agent_scopes_text(scopes != 0 ? scopes : KL_AGENT_READ | KL_AGENT_WRITE, " ", &text);
     kl_buf_printf(&text, "\", resource_metadata=\"%.*s/.well-known/oauth-protected-resource/mcp\"", KL_FMT(address));
     kl_net__add_header(r, "www-authenticate", kl_buf_view(&text));
@@ -329,8 +337,11 @@ static void take_agent(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
     struct kl_err *err = &r->exec.err;
     if (!kl_net__is_fresh(r)) {
-        kl_net__is_filling(r->loop->net) && kl_net__may_forward(r) ? kl_net__forward(r)
-                                                                   : kl_net__when_fresh(r, take_agent);
+        if (kl_net__is_filling(r->loop->net) && kl_net__may_forward(r)) {
+            kl_net__forward(r);
+        } else {
+            kl_net__when_fresh(r, take_agent);
+        }
         return;
     }
     enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
@@ -363,7 +374,11 @@ void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct k
 
 void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     bool is_agent = kl_agent_is_secret(kl_auth_scheme(r->headers.authorization, "Bearer"));
-    (is_agent ? kl_net__authenticate_agent : kl_net__authenticate)(r, next);
+    if (is_agent) {
+        kl_net__authenticate_agent(r, next);
+    } else {
+        kl_net__authenticate(r, next);
+    }
 }
 
 /* ---- links ---- */

@@ -24,9 +24,10 @@ static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
     if (kl_clock_wall_us() / 1000000 >= c->login->expires_s) {
         return kl_fail(err, KL_E_TOKEN_EXPIRED, "The token has expired while the rows came");
     }
-    return kl_net__login_check(c->r->loop, c->login) == KL_GRANT_HOLDS
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token was revoked while the rows came");
+    if (kl_net__login_check(c->r->loop, c->login) != KL_GRANT_HOLDS) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token was revoked while the rows came");
+    }
+    return KL_OK;
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
@@ -106,8 +107,16 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     KL_TRY(kl_net__use_namespace(r, text_param(r, "namespace_id"), err));
     c->comes = kl_net__conn_of(r)->body.waits;
     c->length = c->comes && !percent.ptr ? kl_net__conn_of(r)->body.left : 0;
-    atomic_init(&c->feed.percent, percent.ptr ? (int)said : c->length > 0 ? 0 : -1);
-    KL_TRY(c->comes ? KL_OK : kl_net__body(r, r->loop->net->o.max_body_bytes, &c->whole, err));
+    int initial_percent = -1;
+    if (percent.ptr) {
+        initial_percent = (int)said;
+    } else if (c->length > 0) {
+        initial_percent = 0;
+    }
+    atomic_init(&c->feed.percent, initial_percent);
+    if (!c->comes) {
+        KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &c->whole, err));
+    }
     KL_TRY(kl_net__sql_prepare(r, &request, err));
     return token.ptr ? kl_net__login_new(r->loop, token, r->local, &c->login, err) : KL_OK;
 }

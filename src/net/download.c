@@ -34,7 +34,9 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
         kl_buf_clear(out);
         want = KL_MIN(want, SCANT_BYTES);
     }
-    KL_TRY(want > 0 ? d->source->read(d, d->at, want, out, &d->r->exec.err) : KL_OK);
+    if (want > 0) {
+        KL_TRY(d->source->read(d, d->at, want, out, &d->r->exec.err));
+    }
     d->at += out->len;
     return out->failed ? KL_E_NOMEM : KL_OK;
 }

@@ -507,7 +507,10 @@ void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
 static uint16_t named_node(const struct kl_net__request *r) {
     struct kl_slice text = cluster_of(r) ? kl_net__header(r, "x-kalam-node") : KL_SLICE_NONE;
     uint64_t node;
-    return !text.ptr ? 0 : kl_parse_u64(text, &node) && node > 0 && node < UINT16_MAX ? (uint16_t)node : UINT16_MAX;
+    if (!text.ptr) {
+        return 0;
+    }
+    return kl_parse_u64(text, &node) && node > 0 && node < UINT16_MAX ? (uint16_t)node : UINT16_MAX;
 }
 
 static uint16_t own_node(const struct kl_net__request *r) {

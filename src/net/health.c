@@ -42,9 +42,10 @@ static void respond_probe(struct kl_net__request *r, const char *no, const char 
 void kl_net__health_live(struct kl_net__request *r) { respond_probe(r, NULL, "live", 0); }
 
 static const char *why_not_serving(const struct kl_net__request *r) {
-    return r->loop->phase != KL_NET_SERVING              ? "stopping"
-           : !kl_engine_is_ready(r->loop->net->o.engine) ? "starting"
-                                                         : NULL;
+    if (r->loop->phase != KL_NET_SERVING) {
+        return "stopping";
+    }
+    return kl_engine_is_ready(r->loop->net->o.engine) ? NULL : "starting";
 }
 
 /* A full disk does not make a server unready, because reads still work. The exception is a node that falls behind the
@@ -54,17 +55,26 @@ void kl_net__health_ready(struct kl_net__request *r) {
     const char *no = why_not_serving(r);
     const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
     bool is_full = c && kl_cluster_falls_behind(c);
-    no = no ? no : is_full ? "disk_full" : NULL;
+    if (!no && is_full) {
+        no = "disk_full";
+    }
     int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
     /* also true until a follower has caught up for the first time */
     bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS;
-    no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 || lags ? "filling" : NULL;
+    if (!no && s.leader == 0) {
+        no = "no_leader";
+    } else if (!no && (percent >= 0 || lags)) {
+        no = "filling";
+    }
     respond_probe(r, no, "ready", KL_MAX(percent, 0));
 }
 
 void kl_net__health_leader(struct kl_net__request *r) {
     const char *no = why_not_serving(r);
-    respond_probe(r, no ? no : state_of(r).role != KL_ROLE_LEADER ? "follower" : NULL, "leader", 0);
+    if (!no && state_of(r).role != KL_ROLE_LEADER) {
+        no = "follower";
+    }
+    respond_probe(r, no, "leader", 0);
 }
 
 /* ---- for operators ---- */
@@ -99,10 +109,9 @@ static void describe_process(struct kl_net__request *r, char host[256], char upt
 
 /* Returns the description of a node, with the same values as system.cluster. */
 static struct kl_msg_node member_of(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
+    const char *non_leader_role = m->votes ? "follower" : "learner";
     return (struct kl_msg_node){.node_id = m->node,
-        .role = m->leads   ? "leader"
-                : m->votes ? "follower"
-                           : "learner",
+        .role = m->leads ? "leader" : non_leader_role,
         .status = kl_cluster_status(s, m),
         .api_addr = kl_slice_str(m->api_addr),
         .is_leader = m->leads,

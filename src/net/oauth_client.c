@@ -33,11 +33,13 @@ enum kl_rc kl_net__check_resource(struct kl_slice resource, struct kl_slice issu
     bool ours = resource.ptr == NULL ||
                 (kl_slice_ieq(kl_slice_head(resource, issuer.len), issuer) &&
                     (resource.len == issuer.len || kl_slice_eq_str(kl_slice_from(resource, issuer.len), "/mcp")));
-    return ours ? KL_OK
-                : kl_fail(err, KL_E_INVALID_INPUT,
-                      "The resource is another one than %.*s/mcp. If that is not this server's address, set "
-                      "server.public_origin",
-                      KL_FMT(issuer));
+    if (ours) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT,
+        "The resource is another one than %.*s/mcp. If that is not this server's address, set "
+        "server.public_origin",
+        KL_FMT(issuer));
 }
 
 /* ---- responses ---- */
@@ -176,9 +178,10 @@ static enum kl_rc find_user(const struct exchange *x, struct kl_user *u, struct 
     enum kl_rc rc = kl_user_get(x->r->loop->net->o.store, x->code.user, &x->r->arena, u, err);
     bool is_same = rc == KL_OK && u->deleted_us == 0 && u->created_us == x->code.user_created_us &&
                    u->token_epoch == x->code.epoch;
-    return !is_same && (rc == KL_OK || rc == KL_E_NOT_FOUND)
-               ? kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account has changed since: sign in again")
-               : rc;
+    if (!is_same && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account has changed since: sign in again");
+    }
+    return rc;
 }
 
 static enum kl_rc check_account(struct kl_exec *exec) { return find_user(exec->ctx, &(struct kl_user){0}, &exec->err); }

@@ -82,7 +82,8 @@ struct kl_slice kl_net__own_address(struct kl_net__request *r) {
         struct kl_slice given = kl_slice_str(n->o.public_origin);
         return kl_slice(given.ptr, given.len - (given.len > 0 && given.ptr[given.len - 1] == '/'));
     }
-    return kl_slice_str(is_plain_host(host) ? kl_arena_printf(&r->arena, "%s://%.*s", r->https ? "https" : "http",
-                                                  (int)host.len, host.base)
-                                            : kl_arena_printf(&r->arena, "http://127.0.0.1:%d", n->port));
+    if (!is_plain_host(host)) {
+        return kl_slice_str(kl_arena_printf(&r->arena, "http://127.0.0.1:%d", n->port));
+    }
+    return kl_slice_str(kl_arena_printf(&r->arena, "%s://%.*s", r->https ? "https" : "http", (int)host.len, host.base));
 }

@@ -65,7 +65,11 @@ static size_t send_output(struct kl_net__pg *c) {
         all += (size_t)n;
         bool is_full = (size_t)n < out.len;
         if (is_full || out.len == 0) {
-            c->stuck_ms = !is_full ? 0 : all > 0 || c->stuck_ms == 0 ? kl_clock_mono_ms() : c->stuck_ms;
+            if (!is_full) {
+                c->stuck_ms = 0;
+            } else if (all > 0 || c->stuck_ms == 0) {
+                c->stuck_ms = kl_clock_mono_ms();
+            }
             kl_net__transport_wait(&c->transport, is_full);
             break;
         }
@@ -261,6 +265,10 @@ void kl_net__pg_free_all(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
-        (kl_pg_waits(c->session) || c->has_turn ? close_transport : destroy)(c);
+        if (kl_pg_waits(c->session) || c->has_turn) {
+            close_transport(c);
+        } else {
+            destroy(c);
+        }
     }
 }

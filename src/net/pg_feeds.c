@@ -112,11 +112,14 @@ static void take_messages(struct kl_topic_request *x) {
         p->has_begun = true;
     } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
         kl_log_if_internal("postgres", "LISTEN", x->rc, &x->err);
-        kl_live_client_error(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel),
-            x->rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED"
-            : x->rc == KL_E_NOT_FOUND       ? "NOT_FOUND"
-                                            : "INTERNAL_ERROR",
-            kl_slice_str(x->err.msg));
+        const char *code = "INTERNAL_ERROR";
+        if (x->rc == KL_E_PERMISSION_DENIED) {
+            code = "UNAUTHORIZED";
+        } else if (x->rc == KL_E_NOT_FOUND) {
+            code = "NOT_FOUND";
+        }
+        kl_live_client_error(
+            l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel), code, kl_slice_str(x->err.msg));
         end_listeners(l->c->feeds, kl_slice_str(l->channel));
     }
     kl_buf_deinit(&p->payloads);

@@ -162,7 +162,11 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
     }
     char *made;
     long n = BIO_get_mem_data(SSL_get_wbio(t->ssl), &made);
-    (n == 0 && t->out.cap > RECORD_BYTES ? kl_buf_deinit : kl_buf_clear)(&t->out);
+    if (n == 0 && t->out.cap > RECORD_BYTES) {
+        kl_buf_deinit(&t->out);
+    } else {
+        kl_buf_clear(&t->out);
+    }
     t->out_at = 0;
     if (n > 0) {
         kl_buf_append(&t->out, made, (size_t)n);

@@ -93,25 +93,29 @@ static struct kl_slice *place_of(struct kl_net__headers *h, struct kl_slice name
     case 6:
         return kl_slice_eq(name, KL_S("origin")) ? &h->origin : NULL;
     case 9:
-        return kl_slice_eq(name, KL_S("forwarded"))   ? &h->forwarded
-               : kl_slice_eq(name, KL_S("x-real-ip")) ? &h->real_ip
-                                                      : NULL;
+        if (kl_slice_eq(name, KL_S("forwarded"))) {
+            return &h->forwarded;
+        }
+        return kl_slice_eq(name, KL_S("x-real-ip")) ? &h->real_ip : NULL;
     case 12:
-        return kl_slice_eq(name, KL_S("content-type"))   ? &h->content_type
-               : kl_slice_eq(name, KL_S("x-request-id")) ? &h->request_id
-                                                         : NULL;
+        if (kl_slice_eq(name, KL_S("content-type"))) {
+            return &h->content_type;
+        }
+        return kl_slice_eq(name, KL_S("x-request-id")) ? &h->request_id : NULL;
     case 13:
         return kl_slice_eq(name, KL_S("authorization")) ? &h->authorization : NULL;
     case 15:
-        return kl_slice_eq(name, KL_S("x-forwarded-for"))   ? &h->forwarded_for
-               : kl_slice_eq(name, KL_S("idempotency-key")) ? &h->idempotency_key
-                                                            : NULL;
+        if (kl_slice_eq(name, KL_S("x-forwarded-for"))) {
+            return &h->forwarded_for;
+        }
+        return kl_slice_eq(name, KL_S("idempotency-key")) ? &h->idempotency_key : NULL;
     case 16:
         return kl_slice_eq(name, KL_S("content-encoding")) ? &h->content_encoding : NULL;
     case 17:
-        return kl_slice_eq(name, KL_S("x-forwarded-proto"))   ? &h->forwarded_proto
-               : kl_slice_eq(name, KL_S("x-kalam-forwarded")) ? &h->passed_on
-                                                              : NULL;
+        if (kl_slice_eq(name, KL_S("x-forwarded-proto"))) {
+            return &h->forwarded_proto;
+        }
+        return kl_slice_eq(name, KL_S("x-kalam-forwarded")) ? &h->passed_on : NULL;
     default:
         return NULL;
     }
@@ -267,7 +271,10 @@ static bool frames_body(const char *line, size_t len) {
 }
 
 size_t kl_net__empty_line(struct kl_slice in) {
-    return kl_slice_starts_with(in, KL_S("\r\n")) ? 2 : kl_slice_starts_with(in, KL_S("\n")) ? 1 : 0;
+    if (kl_slice_starts_with(in, KL_S("\r\n"))) {
+        return 2;
+    }
+    return kl_slice_starts_with(in, KL_S("\n")) ? 1 : 0;
 }
 
 /* h2o removes the framing headers from its header list, so they are counted in the socket's buffer, which still holds

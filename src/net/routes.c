@@ -151,10 +151,13 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
     if (!route) {
         unknown(r);
     } else if (!(method_of(req) & route->methods)) {
-        kl_net__add_header(r, "allow",
-            route->methods & PUT     ? KL_S("GET, HEAD, POST, PUT, DELETE, OPTIONS")
-            : route->methods == POST ? KL_S("POST, OPTIONS")
-                                     : KL_S("GET, OPTIONS"));
+        struct kl_slice allowed = KL_S("GET, OPTIONS");
+        if (route->methods & PUT) {
+            allowed = KL_S("GET, HEAD, POST, PUT, DELETE, OPTIONS");
+        } else if (route->methods == POST) {
+            allowed = KL_S("POST, OPTIONS");
+        }
+        kl_net__add_header(r, "allow", allowed);
         kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
     } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;

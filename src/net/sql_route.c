@@ -234,7 +234,11 @@ static void run(struct kl_net__request *r) {
     enum kl_rc rc = kl_net__body(r, r->loop->net->o.max_body_bytes, &body, &x->err);
     bool follows = kl_net__may_forward(r);
     if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
-        (follows ? kl_net__forward(r) : kl_net__multipart(r, body));
+        if (follows) {
+            kl_net__forward(r);
+        } else {
+            kl_net__multipart(r, body);
+        }
         return;
     }
     if (rc == KL_OK && follows && r->whole.data) { /* keep a copy for forwarding, because parsing modifies the body */

@@ -131,11 +131,12 @@ static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stre
 /* Adds the page's ETag header. Returns true if If-None-Match shows that the client already has this page. */
 static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) {
     char tag[80];
+    const char *suffix = "";
+    if (is_at_tail(x)) {
+        suffix = x->stream.closed ? ":c" : ":t";
+    }
     snprintf(tag, sizeof tag, "\"%016llx:%llu:%llu%s\"", (unsigned long long)x->stream.id,
-        (unsigned long long)x->from.appends, (unsigned long long)x->next.appends,
-        !is_at_tail(x)     ? ""
-        : x->stream.closed ? ":c"
-                           : ":t");
+        (unsigned long long)x->from.appends, (unsigned long long)x->next.appends, suffix);
     kl_net__add_header(r, "etag", kl_slice_str(tag));
     return kl_header_has_token(kl_net__header(r, "if-none-match"), tag);
 }
@@ -146,7 +147,12 @@ static void answer_page(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     const struct kl_durable_read *x = &d->read;
     bool is_empty = d->mode == LONG_POLL && !has_news(x), may_keep = !x->from_tail && !is_empty;
-    int status = is_empty ? 204 : may_keep && add_tag(r, x) ? 304 : 200;
+    int status = 200;
+    if (is_empty) {
+        status = 204;
+    } else if (may_keep && add_tag(r, x)) {
+        status = 304;
+    }
     kl_net__stream_guard(r, may_keep);
     kl_net__stream_position(r, &x->stream, x->next);
     kl_net__add_header(r, "content-disposition", KL_S("attachment"));
@@ -371,7 +377,13 @@ static void read_page(struct kl_net__stream_reader *d) {
  * precedence over the offset in the query string. */
 static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice query, struct kl_err *err) {
     const struct kl_slice offset = kl_query_get(query, "offset"), live = kl_query_get(query, "live");
-    d->mode = kl_slice_eq_str(live, "sse") ? EVENTS : kl_slice_eq_str(live, "long-poll") ? LONG_POLL : AT_ONCE;
+    if (kl_slice_eq_str(live, "sse")) {
+        d->mode = EVENTS;
+    } else if (kl_slice_eq_str(live, "long-poll")) {
+        d->mode = LONG_POLL;
+    } else {
+        d->mode = AT_ONCE;
+    }
     d->read.from_tail = kl_slice_eq_str(offset, "now");
     if (live.ptr && d->mode == AT_ONCE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "live is long-poll or sse");

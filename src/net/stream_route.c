@@ -31,5 +31,9 @@ void kl_net__stream(struct kl_net__request *r) {
     r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens);
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__only_reads(r) && !r->headers.authorization.len;
-    (by_cookie ? kl_net__authenticate_link : kl_net__authenticate_either)(r, run_method);
+    if (by_cookie) {
+        kl_net__authenticate_link(r, run_method);
+    } else {
+        kl_net__authenticate_either(r, run_method);
+    }
 }

@@ -130,7 +130,9 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
             (unsigned long long)most);
     }
     r->kept = x->body = kl_net__own_body(r, x->body);
-    KL_TRY(x->body.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (!x->body.ptr) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     KL_TRY(read_text(r, "content-type", KL_DURABLE_TYPE_MAX, &type, err));
     x->content_type = type.ptr;
     x->close = kl_slice_ieq_str(kl_net__header(r, "stream-closed"), "true");
@@ -189,7 +191,12 @@ static void answer_write(struct kl_net__stream_write *w) {
     if (creates && !x->repeated) {
         add_location(r);
     }
-    int status = creates ? (x->repeated ? 200 : 201) : has_producer && !x->repeated && x->body.len > 0 ? 200 : 204;
+    int status = 204;
+    if (creates) {
+        status = x->repeated ? 200 : 201;
+    } else if (has_producer && !x->repeated && x->body.len > 0) {
+        status = 200;
+    }
     kl_net__ended(r, status, "", "");
     kl_net__respond(r, status, creates ? x->stream.content_type : NULL);
 }
@@ -203,7 +210,11 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
         answer_write(w);
         return;
     }
-    w->call.error = rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(w->x.err.msg[0] ? w->x.err.msg : kl_rc_name(rc));
+    if (rc == KL_OK) {
+        w->call.error = KL_SLICE_NONE;
+    } else {
+        w->call.error = kl_slice_str(w->x.err.msg[0] ? w->x.err.msg : kl_rc_name(rc));
+    }
     w->call.done = on_call_ended;
     kl_engine_call_end(w->r->loop->engine, &w->call);
 }
@@ -386,9 +397,13 @@ void kl_net__stream_write(struct kl_net__request *r) {
     }
     struct kl_durable_write *x = &w->x;
     w->r = r;
-    x->kind = kl_slice_eq_str(method, "POST")  ? KL_DURABLE_APPEND
-              : kl_slice_eq_str(method, "PUT") ? KL_DURABLE_CREATE
-                                               : KL_DURABLE_DELETE;
+    if (kl_slice_eq_str(method, "POST")) {
+        x->kind = KL_DURABLE_APPEND;
+    } else if (kl_slice_eq_str(method, "PUT")) {
+        x->kind = KL_DURABLE_CREATE;
+    } else {
+        x->kind = KL_DURABLE_DELETE;
+    }
     x->session = &r->session;
     x->begun_ns = r->start_ns;
     x->path = r->stream->path;

@@ -127,7 +127,10 @@ static void on_done(struct kl_topic_request *x) {
  * default. */
 static int64_t wait_ms(const struct kl_msg_consume_request *m) {
     bool chosen = m->timeout_seconds.given && m->timeout_seconds.value <= KL_CONSUME_WAIT_MS / 1000;
-    return (chosen ? m->timeout_seconds.value : m->group_id.len > 0 ? DEFAULT_WAIT_S : 0) * 1000;
+    if (chosen) {
+        return m->timeout_seconds.value * 1000;
+    }
+    return m->group_id.len > 0 ? DEFAULT_WAIT_S * 1000 : 0;
 }
 
 /* Parses and validates a consume request into `x`, and writes the start of the response. */
@@ -149,7 +152,9 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     KL_TRY(kl_net__read_topic_start(m.start, x, err));
     if (x->group.len > 0) {
         r->handed.places = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
-        KL_TRY(r->handed.places ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+        if (!r->handed.places) {
+            return kl_fail(err, KL_E_NOMEM, "out of memory");
+        }
     }
     kl_msg_put_consume_response(&r->out, NULL);
     return KL_OK;

@@ -59,10 +59,15 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
 
 /* Selects the field that receives a text part. Fails if a known part is repeated or if there are too many parts. */
 static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
-    u->place = kl_slice_eq_str(u->name, "sql")            ? &u->sql
-               : kl_slice_eq_str(u->name, "params")       ? &u->params
-               : kl_slice_eq_str(u->name, "namespace_id") ? &u->namespace_id
-                                                          : NULL;
+    if (kl_slice_eq_str(u->name, "sql")) {
+        u->place = &u->sql;
+    } else if (kl_slice_eq_str(u->name, "params")) {
+        u->place = &u->params;
+    } else if (kl_slice_eq_str(u->name, "namespace_id")) {
+        u->place = &u->namespace_id;
+    } else {
+        u->place = NULL;
+    }
     if (u->place && u->place->ptr) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: two parts are named %.*s", KL_FMT(u->name));
     }

@@ -128,10 +128,13 @@ static void end_request(struct kl_net__consumer *c) {
 }
 
 static const char *error_code(enum kl_rc rc) {
-    return rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED"
-           : rc == KL_E_NOT_FOUND       ? "NOT_FOUND"
-           : rc == KL_E_INVALID_INPUT   ? "PROTOCOL"
-                                        : "SUBSCRIPTION_FAILED";
+    if (rc == KL_E_PERMISSION_DENIED) {
+        return "UNAUTHORIZED";
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return "NOT_FOUND";
+    }
+    return rc == KL_E_INVALID_INPUT ? "PROTOCOL" : "SUBSCRIPTION_FAILED";
 }
 
 /* Queues the messages of a completed CONSUME request for the client, preceded by consume_ack the first time. */

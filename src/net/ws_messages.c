@@ -226,10 +226,13 @@ static bool is_authenticated(struct kl_net__ws *ws, struct kl_slice id) {
 }
 
 static const char *options_problem(const struct kl_msg_subscribe_options *o) {
-    return o->last_rows.value > UINT32_MAX ? "options.last_rows is too large"
-           : o->batch_size.value > UINT32_MAX || (o->batch_size.given && o->batch_size.value < 1)
-               ? "options.batch_size must be a positive number"
-               : NULL;
+    if (o->last_rows.value > UINT32_MAX) {
+        return "options.last_rows is too large";
+    }
+    if (o->batch_size.value > UINT32_MAX || (o->batch_size.given && o->batch_size.value < 1)) {
+        return "options.batch_size must be a positive number";
+    }
+    return NULL;
 }
 
 /* Validates and starts one subscription. `problem` is the parse error of the enclosing message, or NULL. */

@@ -155,10 +155,16 @@ static enum kl_advisory_answer take_claim(
     bool waits = c->wish == KL_ADVISORY_WAIT;
     me->ticket = waits && compare_locks(&me->wanted, &c->wanted) == 0 ? me->ticket : 0;
     me->wanted = c->wanted;
-    enum kl_advisory_answer answer = !keep_held(all, me, c->held, learns) ? KL_ADVISORY_LOST
-                                     : c->wish == KL_ADVISORY_NOTHING     ? KL_ADVISORY_GRANTED
-                                     : learns                             ? KL_ADVISORY_EARLY
-                                                                          : grant(t, all, me, waits);
+    enum kl_advisory_answer answer;
+    if (!keep_held(all, me, c->held, learns)) {
+        answer = KL_ADVISORY_LOST;
+    } else if (c->wish == KL_ADVISORY_NOTHING) {
+        answer = KL_ADVISORY_GRANTED;
+    } else if (learns) {
+        answer = KL_ADVISORY_EARLY;
+    } else {
+        answer = grant(t, all, me, waits);
+    }
     me->ticket = answer == KL_ADVISORY_BUSY ? me->ticket : 0;
     return answer;
 }

@@ -119,10 +119,17 @@ static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
         c->n_args++;
     }
     kl_wire__advance(w);
-    size_t least = c->f->action == UNLOCK_ALL ? 0 : c->f->action == NOTIFY ? 2 : 1;
-    return c->n_args >= least && c->n_args <= (least > 0 ? 2 : 0)
-               ? KL_OK
-               : kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
+    size_t min_args = 1;
+    size_t max_args = 2;
+    if (c->f->action == UNLOCK_ALL) {
+        min_args = max_args = 0;
+    } else if (c->f->action == NOTIFY) {
+        min_args = 2;
+    }
+    if (c->n_args < min_args || c->n_args > max_args) {
+        return kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
+    }
+    return KL_OK;
 }
 
 /* Parses the optional cast and alias after a call, and describes its result column. The cast ::text is accepted because
@@ -133,7 +140,9 @@ static enum kl_rc take_column(
     ret->type = kl_pg_type(answers_boolean(f) ? KL_PG_BOOL : KL_PG_VOID);
     if (kl_slice_eq_str(w->tok.text, "::")) {
         kl_wire__advance(w);
-        KL_TRY(kl_wire__take(w, "text") ? KL_OK : refuse_form(w->s));
+        if (!kl_wire__take(w, "text")) {
+            return refuse_form(w->s);
+        }
         ret->type = KL_TYPE(TEXT);
     }
     bool has_name =
@@ -147,7 +156,10 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     size_t n = 0;
     kl_buf_slice(&text, k->with);
     for (const struct call *c = k->all; c < k->all + k->n; c++) {
-        const char *type = c->f->action == NOTIFY ? "text" : c->n_args == 1 ? "bigint" : "integer";
+        const char *type = "text";
+        if (c->f->action != NOTIFY) {
+            type = c->n_args == 1 ? "bigint" : "integer";
+        }
         for (size_t i = 0; i < c->n_args; i++) {
             kl_buf_printf(&text, "%sCAST(%.*s AS %s)", n++ == 0 ? "SELECT " : ", ", KL_FMT(c->args[i]), type);
         }
@@ -177,7 +189,9 @@ static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, s
             return kl_wire__fail(w->s, "54000", "a SELECT has at most %d such calls", CALLS_MAX);
         }
         const struct function *f = ret->n < most ? take_function(w) : NULL;
-        KL_TRY(f != NULL ? KL_OK : refuse_form(w->s));
+        if (f == NULL) {
+            return refuse_form(w->s);
+        }
         ret->all[ret->n] = (struct call){.f = f};
         KL_TRY(take_arguments(w, &ret->all[ret->n]));
         KL_TRY(take_column(w, f, arena, &ret->cols[ret->n++]));

@@ -21,8 +21,17 @@ enum kl_rc kl_wire__query_of_copy(struct kl_wire__words *w, struct kl_arena *are
 /* A COPY that fails later must roll back its earlier writes, so its engine requests never commit on their own. */
 void kl_wire__run_copy(struct kl_wire__words *w, struct kl_wire__portal *p) {
     struct kl_wire__copy *o = KL_ARENA_NEW(&p->arena, struct kl_wire__copy);
-    if ((o != NULL ? kl_wire__read_copy(w, &p->arena, o) : kl_wire__no_memory(w->s)) == KL_OK) {
-        w->s->is_last = false;
-        (o->is_from ? kl_wire__copy_in : kl_wire__copy_out)(w->s, o);
+    if (o == NULL) {
+        kl_wire__no_memory(w->s);
+        return;
+    }
+    if (kl_wire__read_copy(w, &p->arena, o) != KL_OK) {
+        return;
+    }
+    w->s->is_last = false;
+    if (o->is_from) {
+        kl_wire__copy_in(w->s, o);
+    } else {
+        kl_wire__copy_out(w->s, o);
     }
 }

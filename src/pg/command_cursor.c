@@ -165,10 +165,14 @@ static enum kl_rc read_fetch(struct kl_wire__words *w, struct kl_arena *arena, s
         f->how = ABSOLUTE;
     } else if (take_direction(w, "absolute")) {
         f->how = ABSOLUTE;
-        KL_TRY(take_count(w, &f->count) ? KL_OK : kl_wire__syntax_error(w));
+        if (!take_count(w, &f->count)) {
+            return kl_wire__syntax_error(w);
+        }
     } else if (take_direction(w, "relative")) {
         f->how = RELATIVE;
-        KL_TRY(take_count(w, &f->count) ? KL_OK : kl_wire__syntax_error(w));
+        if (!take_count(w, &f->count)) {
+            return kl_wire__syntax_error(w);
+        }
     } else if (!take_direction(w, "next") && !(back = take_direction(w, "prior"))) {
         back = !take_direction(w, "forward") && take_direction(w, "backward");
         if (!take_count(w, &f->count) && kl_wire__take(w, "all")) {
@@ -203,7 +207,10 @@ enum kl_rc kl_wire__describe_fetch(struct kl_wire__words *w, struct kl_arena *ar
 static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     struct kl_wire__cursor *c = &f->cursor->cursor;
     int64_t from = position_of(f->cursor), n = c->n_rows;
-    int64_t to = f->how != ABSOLUTE ? from + f->count : f->count >= 0 ? f->count : n + 1 + f->count;
+    int64_t to = from + f->count;
+    if (f->how == ABSOLUTE) {
+        to = f->count >= 0 ? f->count : n + 1 + f->count;
+    }
     bool stays_outside = to == from && (from == 0 || from > n);
     bool goes_back = f->count < 0 || (to <= from && !stays_outside && !(f->moves_only && f->count == 0 && to == from));
     if (c->no_scroll && goes_back) {

@@ -17,9 +17,10 @@ static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena,
         kl_buf_printf(&both, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(second));
         KL_TRY(kl_wire__keep_text(w->s, &both, arena, ret));
     }
-    return ret->len <= CHANNEL_BYTES_MAX
-               ? KL_OK
-               : kl_wire__fail(w->s, "42622", "the name of a channel has at most %d bytes", CHANNEL_BYTES_MAX);
+    if (ret->len > CHANNEL_BYTES_MAX) {
+        return kl_wire__fail(w->s, "42622", "the name of a channel has at most %d bytes", CHANNEL_BYTES_MAX);
+    }
+    return KL_OK;
 }
 
 void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {

@@ -77,7 +77,9 @@ static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal 
     if (kl_slice_eq_str(name, "transaction") && w->tok.kind == KL_TOK_STRING) {
         return kl_wire__fail(s, "0A000", "prepared transactions are not supported");
     }
-    KL_TRY(kl_wire__take_sign(w, '(') ? take_list(w, "CAST(NULL AS ", ")", types) : KL_OK);
+    if (kl_wire__take_sign(w, '(')) {
+        KL_TRY(take_list(w, "CAST(NULL AS ", ")", types));
+    }
     bool has_as = kl_wire__take(w, "as"), can = has_as && kl_wire__is_query(w);
     for (size_t i = 0; i < KL_LEN(verbs) && has_as; i++) {
         can = can || kl_slice_ieq_str(w->tok.text, verbs[i]);
@@ -178,7 +180,9 @@ static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal 
     struct kl_pg *s = w->s;
     struct kl_slice name;
     KL_TRY(kl_wire__take_name(w, &p->arena, &name));
-    KL_TRY(kl_wire__take_sign(w, '(') ? take_list(w, "(", ")", arguments) : KL_OK);
+    if (kl_wire__take_sign(w, '(')) {
+        KL_TRY(take_list(w, "(", ")", arguments));
+    }
     KL_TRY(kl_wire__need_end(w));
     struct kl_wire__statement *st = kl_wire__statement_find(s, name);
     if (st == NULL) {

@@ -33,7 +33,9 @@ static enum kl_rc take_setting(struct kl_wire__words *w, struct kl_arena *arena,
         struct kl_slice part;
         KL_TRY(kl_wire__take_name(w, arena, &part));
         *ret = kl_slice_str(kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(part)));
-        KL_TRY(ret->ptr != NULL ? KL_OK : kl_wire__no_memory(w->s));
+        if (ret->ptr == NULL) {
+            return kl_wire__no_memory(w->s);
+        }
     }
     return KL_OK;
 }
@@ -44,7 +46,11 @@ static void put_identifier(struct kl_slice name, struct kl_buf *out) {
         char c = name.ptr[i];
         plain = plain && ((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_');
     }
-    (plain ? kl_buf_slice : kl_wire__put_name)(out, name);
+    if (plain) {
+        kl_buf_slice(out, name);
+    } else {
+        kl_wire__put_name(out, name);
+    }
 }
 
 /* Parses one item of a setting's value (a number, an identifier or a string), and appends it to `out`. If `is_name` is
@@ -60,7 +66,9 @@ static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bo
         item = w->tok.text;
         kl_wire__advance(w);
     } else if (w->tok.kind == KL_TOK_STRING) {
-        KL_TRY(kl_sql__string(&w->tok, arena, &item) == KL_OK ? KL_OK : kl_wire__syntax_error(w));
+        if (kl_sql__string(&w->tok, arena, &item) != KL_OK) {
+            return kl_wire__syntax_error(w);
+        }
         kl_wire__advance(w);
     } else {
         KL_TRY(kl_wire__take_name(w, arena, &item));
@@ -233,7 +241,9 @@ enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *are
     for (size_t i = 0; i < KL_LEN(of_all); i++) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(of_all[i]), .type.id = KL_T_TEXT};
     }
-    KL_TRY(all ? KL_OK : take_setting(w, arena, &cols[0].name));
+    if (!all) {
+        KL_TRY(take_setting(w, arena, &cols[0].name));
+    }
     const struct kl_setting_def *d = kl_setting_find(cols[0].name);
     cols[0].name = d != NULL ? kl_slice_str(d->name) : cols[0].name;
     ret->has_rows = true;

@@ -54,9 +54,13 @@ static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
         while (i < KL_LEN(modes) && !kl_wire__take(w, modes[i].words)) {
             i++;
         }
-        KL_TRY(i < KL_LEN(modes)                     ? set_mode(w->s, prefix, modes[i].name, modes[i].value)
-               : kl_wire__take(w, "isolation level") ? take_isolation(w, prefix)
-                                                     : kl_wire__syntax_error(w));
+        if (i < KL_LEN(modes)) {
+            KL_TRY(set_mode(w->s, prefix, modes[i].name, modes[i].value));
+        } else if (kl_wire__take(w, "isolation level")) {
+            KL_TRY(take_isolation(w, prefix));
+        } else {
+            return kl_wire__syntax_error(w);
+        }
     }
     return KL_OK;
 }

@@ -86,7 +86,9 @@ static enum kl_rc next_line(struct kl_pg *s, struct kl_wire__copy_in *c, struct 
 
 static enum kl_rc read_header_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_copy_row row;
-    KL_TRY(c->o->has_header ? next_line(s, c, &row) : KL_OK);
+    if (c->o->has_header) {
+        KL_TRY(next_line(s, c, &row));
+    }
     for (size_t i = 0; c->o->header_must_match && i < c->n_cols; i++) {
         if (row.fault != NULL || !kl_slice_eq(row.cells[i].text, c->cols[i].name)) {
             return kl_wire__fail(s, "22P04", "column name mismatch in header line field %zu: expected \"%.*s\"", i + 1,
@@ -107,7 +109,8 @@ static enum kl_rc read_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
         const struct kl_copy_cell *cell = &row.cells[i];
         bool is_null = cell->kind == KL_COPY_NULL ? !c->force_not_null[i]
                                                   : c->force_null[i] && kl_slice_eq_str(cell->text, c->o->null_text);
-        KL_TRY(add_value(s, c, i, is_null ? KL_SLICE_NONE : cell->text.len > 0 ? cell->text : KL_S("")));
+        struct kl_slice text = cell->text.len > 0 ? cell->text : KL_S("");
+        KL_TRY(add_value(s, c, i, is_null ? KL_SLICE_NONE : text));
     }
     return KL_OK;
 }
@@ -119,9 +122,13 @@ static struct kl_reader unread(const struct kl_wire__copy_in *c) {
 }
 
 static enum kl_rc need_more(struct kl_pg *s, const struct kl_wire__copy_in *c) {
-    return c->in.ended                              ? bad_format(s, "unexpected EOF in COPY data")
-           : c->in.len - c->in.at > KL_COPY_ROW_MAX ? kl_wire__fail(s, "54000", "a row of COPY has at most 16 MiB")
-                                                    : KL_E_AGAIN;
+    if (c->in.ended) {
+        return bad_format(s, "unexpected EOF in COPY data");
+    }
+    if (c->in.len - c->in.at > KL_COPY_ROW_MAX) {
+        return kl_wire__fail(s, "54000", "a row of COPY has at most 16 MiB");
+    }
+    return KL_E_AGAIN;
 }
 
 static enum kl_rc read_binary_head(struct kl_pg *s, struct kl_wire__copy_in *c) {
@@ -132,7 +139,9 @@ static enum kl_rc read_binary_head(struct kl_pg *s, struct kl_wire__copy_in *c) 
     }
     uint32_t flags = kl_read_be32(&r);
     kl_read_bytes(&r, kl_read_be32(&r));
-    KL_TRY(r.failed ? need_more(s, c) : KL_OK);
+    if (r.failed) {
+        return need_more(s, c);
+    }
     c->in.at = (size_t)(r.ptr - c->in.data);
     return flags >> 16 == 0 ? KL_OK : bad_format(s, "unrecognized critical flags in COPY file header");
 }
@@ -153,7 +162,9 @@ static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
     for (size_t i = 0; i < n; i++) {
         kl_wire__read_field(&ahead);
     }
-    KL_TRY(ahead.failed ? need_more(s, c) : KL_OK);
+    if (ahead.failed) {
+        return need_more(s, c);
+    }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(add_value(s, c, i, kl_wire__read_field(&r)));
     }
@@ -164,10 +175,20 @@ static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
 /* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when the batch is full. */
 static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
     bool binary = c->o->format == KL_WIRE__BINARY;
-    KL_TRY(c->has_begun ? KL_OK : binary ? read_binary_head(s, c) : read_header_line(s, c));
+    if (!c->has_begun) {
+        if (binary) {
+            KL_TRY(read_binary_head(s, c));
+        } else {
+            KL_TRY(read_header_line(s, c));
+        }
+    }
     c->has_begun = true;
     for (; c->n_batch < c->batch_rows && c->batch_bytes < BATCH_BYTES; c->n_batch++) {
-        KL_TRY(binary ? read_binary_row(s, c) : read_line(s, c));
+        if (binary) {
+            KL_TRY(read_binary_row(s, c));
+        } else {
+            KL_TRY(read_line(s, c));
+        }
         c->first_line = c->n_batch == 0 ? c->line : c->first_line;
     }
     return KL_OK;
@@ -185,7 +206,11 @@ static void write_insert(struct kl_wire__copy_in *c) {
         kl_wire__put_name(text, c->cols[i].name);
     }
     for (size_t i = 0; i < c->n_batch * c->n_cols; i++) {
-        kl_buf_puts(text, i == 0 ? ") OVERRIDING SYSTEM VALUE VALUES ($" : i % c->n_cols == 0 ? "),($" : ",$");
+        if (i == 0) {
+            kl_buf_puts(text, ") OVERRIDING SYSTEM VALUE VALUES ($");
+        } else {
+            kl_buf_puts(text, i % c->n_cols == 0 ? "),($" : ",$");
+        }
         kl_buf_u64(text, i + 1);
     }
     kl_buf_putc(text, ')');
@@ -304,14 +329,18 @@ static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
  * portal's arena, because the request arena is reused. */
 static enum kl_rc take_columns(struct kl_pg *s, struct kl_wire__copy_in *c, const struct kl_description *d) {
     struct kl_pg_result kept = {0};
-    KL_TRY(d->n_cols > 0 ? KL_OK : kl_wire__fail(s, "42809", "cannot copy to a table without columns"));
+    if (d->n_cols == 0) {
+        return kl_wire__fail(s, "42809", "cannot copy to a table without columns");
+    }
     kl_wire__result_init(&kept, &s->portal->arena);
     KL_TRY(kept.sink.begin(&kept.sink, d->cols, d->n_cols, kl_wire__err(s)));
     c->cols = kept.cols;
     c->n_cols = kept.n_cols;
     c->batch_rows = rows_of_batch(s, c->n_cols);
     c->vals = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, c->batch_rows * c->n_cols);
-    KL_TRY(c->vals != NULL ? KL_OK : kl_wire__no_memory(s));
+    if (c->vals == NULL) {
+        return kl_wire__no_memory(s);
+    }
     for (size_t i = 0; i < c->n_cols; i++) {
         kl_copy_add_column(&c->names, c->cols[i].name, c->cols[i].type, false);
     }

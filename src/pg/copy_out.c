@@ -208,6 +208,10 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
     *c = (struct copy_out){.o = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
     kl_wire__words_init(&w, s, o->query);
     kl_wire__then(s, begin_copy);
-    (kl_wire__take(&w, "subscribe") ? kl_wire__subscribe : kl_wire__exec_inner)(
-        s, kl_wire__inner_portal(s, o->query, p->params, p->n_params));
+    struct kl_wire__portal *inner = kl_wire__inner_portal(s, o->query, p->params, p->n_params);
+    if (kl_wire__take(&w, "subscribe")) {
+        kl_wire__subscribe(s, inner);
+    } else {
+        kl_wire__exec_inner(s, inner);
+    }
 }

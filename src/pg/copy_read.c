@@ -57,9 +57,10 @@ static enum kl_rc take_character(struct kl_wire__words *w, struct kl_arena *aren
         return kl_wire__fail(w->s, "0A000", "COPY %s must be a single one-byte character", option);
     }
     *ret = text.ptr[0];
-    return strchr("\r\n", *ret) == NULL
-               ? KL_OK
-               : kl_wire__fail(w->s, "22023", "COPY %s cannot be newline or carriage return", option);
+    if (strchr("\r\n", *ret) != NULL) {
+        return kl_wire__fail(w->s, "22023", "COPY %s cannot be newline or carriage return", option);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc take_forced(struct kl_wire__words *w, struct kl_wire__forced *ret) {
@@ -93,11 +94,15 @@ static enum kl_rc take_option(struct kl_wire__words *w, struct kl_arena *arena, 
         return take_format(w, arena, o);
     }
     if (kl_wire__take(w, "freeze")) {
-        KL_TRY(is_old ? KL_OK : take_value(w, arena, &value));
+        if (!is_old) {
+            KL_TRY(take_value(w, arena, &value));
+        }
         return read_boolean(w->s, value, &freeze);
     }
     if (kl_wire__take(w, "header")) {
-        KL_TRY(is_old ? KL_OK : take_value(w, arena, &value));
+        if (!is_old) {
+            KL_TRY(take_value(w, arena, &value));
+        }
         o->has_header = o->header_must_match = kl_slice_ieq_str(value, "match");
         return o->has_header ? KL_OK : read_boolean(w->s, value, &o->has_header);
     }
@@ -111,13 +116,25 @@ static enum kl_rc take_option(struct kl_wire__words *w, struct kl_arena *arena, 
         KL_TRY(take_value(w, arena, &value));
         return w->s->rc = kl_copy_encoding(value, &o->encoding, kl_wire__err(w->s));
     }
-    return kl_wire__take(w, "delimiter") ? take_character(w, arena, "delimiter", &o->delimiter)
-           : kl_wire__take(w, "quote")   ? take_character(w, arena, "quote", &o->quote)
-           : kl_wire__take(w, "escape")  ? take_character(w, arena, "escape", &o->escape)
-           : kl_wire__take(w, is_old ? "force quote" : "force_quote")       ? take_forced(w, &o->force_quote)
-           : kl_wire__take(w, is_old ? "force not null" : "force_not_null") ? take_forced(w, &o->force_not_null)
-           : kl_wire__take(w, is_old ? "force null" : "force_null")         ? take_forced(w, &o->force_null)
-                                                                            : kl_wire__syntax_error(w);
+    if (kl_wire__take(w, "delimiter")) {
+        return take_character(w, arena, "delimiter", &o->delimiter);
+    }
+    if (kl_wire__take(w, "quote")) {
+        return take_character(w, arena, "quote", &o->quote);
+    }
+    if (kl_wire__take(w, "escape")) {
+        return take_character(w, arena, "escape", &o->escape);
+    }
+    if (kl_wire__take(w, is_old ? "force quote" : "force_quote")) {
+        return take_forced(w, &o->force_quote);
+    }
+    if (kl_wire__take(w, is_old ? "force not null" : "force_not_null")) {
+        return take_forced(w, &o->force_not_null);
+    }
+    if (kl_wire__take(w, is_old ? "force null" : "force_null")) {
+        return take_forced(w, &o->force_null);
+    }
+    return kl_wire__syntax_error(w);
 }
 
 static bool is_given(const struct kl_wire__forced *f) { return f->all || f->names.len > 0; }
@@ -132,25 +149,36 @@ static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
     if (!csv && (o->quote != '\0' || o->escape != '\0' || is_given(&o->force_quote) || forces_nulls)) {
         return kl_wire__fail(s, "0A000", "COPY QUOTE, ESCAPE and FORCE options are available only in CSV mode");
     }
-    o->delimiter = o->delimiter != '\0' ? o->delimiter : csv ? ',' : '\t';
+    if (o->delimiter == '\0') {
+        o->delimiter = csv ? ',' : '\t';
+    }
     o->quote = o->quote != '\0' ? o->quote : '"';
     o->escape = o->escape != '\0' ? o->escape : o->quote;
-    o->null_text = o->null_text != NULL ? o->null_text : csv ? "" : "\\N";
-    const char *option = o->is_from && is_given(&o->force_quote) ? "FORCE_QUOTE"
-                         : o->is_from && o->escape != o->quote   ? "an ESCAPE other than its QUOTE"
-                         : !o->is_from && forces_nulls           ? "FORCE_NULL or FORCE_NOT_NULL"
-                         : !o->is_from && o->header_must_match   ? "HEADER MATCH"
-                         : !o->is_from && o->encoding != NULL    ? "an ENCODING other than UTF8"
-                                                                 : NULL;
+    if (o->null_text == NULL) {
+        o->null_text = csv ? "" : "\\N";
+    }
+    const char *option = NULL;
+    if (o->is_from && is_given(&o->force_quote)) {
+        option = "FORCE_QUOTE";
+    } else if (o->is_from && o->escape != o->quote) {
+        option = "an ESCAPE other than its QUOTE";
+    } else if (!o->is_from && forces_nulls) {
+        option = "FORCE_NULL or FORCE_NOT_NULL";
+    } else if (!o->is_from && o->header_must_match) {
+        option = "HEADER MATCH";
+    } else if (!o->is_from && o->encoding != NULL) {
+        option = "an ENCODING other than UTF8";
+    }
     if (option != NULL) {
         return kl_wire__fail(s, "0A000", "COPY %s does not take %s", o->is_from ? "FROM" : "TO", option);
     }
     if (csv ? o->delimiter == o->quote : strchr("\\.abcdefghijklmnopqrstuvwxyz0123456789", o->delimiter) != NULL) {
         return kl_wire__fail(s, "22023", "COPY delimiter cannot be \"%c\"", o->delimiter);
     }
-    return strpbrk(o->null_text, (char[]){'\r', '\n', o->delimiter, csv ? o->quote : '\0', '\0'}) == NULL
-               ? KL_OK
-               : kl_wire__fail(s, "0A000", "COPY NULL must not have a line end, the delimiter or the quote");
+    if (strpbrk(o->null_text, (char[]){'\r', '\n', o->delimiter, csv ? o->quote : '\0', '\0'}) != NULL) {
+        return kl_wire__fail(s, "0A000", "COPY NULL must not have a line end, the delimiter or the quote");
+    }
+    return KL_OK;
 }
 
 /* Parses and validates all options, in either syntax, up to the end of the statement. */
@@ -184,7 +212,10 @@ static enum kl_rc take_query(struct kl_wire__words *w, struct kl_wire__copy *o) 
     for (size_t i = 0; i < KL_LEN(others); i++) {
         can = can || kl_slice_ieq_str(w->tok.text, others[i]);
     }
-    KL_TRY(can ? kl_wire__take_until(w, ")", &o->query) : kl_wire__syntax_error(w));
+    if (!can) {
+        return kl_wire__syntax_error(w);
+    }
+    KL_TRY(kl_wire__take_until(w, ")", &o->query));
     return need_sign(w, ')');
 }
 
@@ -202,7 +233,11 @@ static enum kl_rc take_table(struct kl_wire__words *w, struct kl_arena *arena, s
 
 enum kl_rc kl_wire__read_copy(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *ret) {
     *ret = (struct kl_wire__copy){.format = kl_wire__take(w, "binary") ? KL_WIRE__BINARY : KL_WIRE__TEXT};
-    KL_TRY(kl_wire__take_sign(w, '(') ? take_query(w, ret) : take_table(w, arena, ret));
+    if (kl_wire__take_sign(w, '(')) {
+        KL_TRY(take_query(w, ret));
+    } else {
+        KL_TRY(take_table(w, arena, ret));
+    }
     ret->is_from = ret->table.len > 0 && kl_wire__take(w, "from");
     if (!ret->is_from && !kl_wire__take(w, "to")) {
         return kl_wire__syntax_error(w);

@@ -54,7 +54,12 @@ static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *ta
     if (is(change, "delete")) {
         tell_rows(s, (struct event){.change = "delete", .row = old}, take, ctx);
     } else {
-        const char *name = is(change, "insert") ? "insert" : is(change, "update") ? "update" : "snapshot";
+        const char *name = "snapshot";
+        if (is(change, "insert")) {
+            name = "insert";
+        } else if (is(change, "update")) {
+            name = "update";
+        }
         tell_rows(s, (struct event){.change = name, .row = rows, .old = old}, take, ctx);
     }
     if (rows.len > 0 && is(member(control, "status"), "ready")) {

@@ -103,9 +103,10 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_slice bytes = kl_wire__read_field(r);
-        KL_TRY(r->failed ? kl_wire__read_end(s, r)
-                         : kl_pg_read_value(
-                               d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
+        if (r->failed) {
+            return kl_wire__read_end(s, r);
+        }
+        KL_TRY(kl_pg_read_value(d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
     p->n_params = n;
@@ -221,7 +222,11 @@ void kl_wire__close(struct kl_pg *s, struct kl_reader *body) {
     struct kl_slice name;
     char kind = read_target(s, body, "CLOSE", &name);
     if (kind != '\0') {
-        (kind == 'S' ? kl_wire__statement_close : kl_wire__portal_close)(s, name);
+        if (kind == 'S') {
+            kl_wire__statement_close(s, name);
+        } else {
+            kl_wire__portal_close(s, name);
+        }
         kl_wire__put_empty(s, '3');
     }
 }

@@ -118,13 +118,24 @@ static void read_array(struct kl_type type, struct kl_slice text, char *room, st
     for (size_t at = 0; at < text.len;) {
         char c = text.ptr[at];
         if (c == '{' || c == '}' || c == ',' || c == ' ') {
-            kl_buf_putc(json, c == '{' ? '[' : c == '}' ? ']' : ',');
+            if (c == '{') {
+                kl_buf_putc(json, '[');
+            } else if (c == '}') {
+                kl_buf_putc(json, ']');
+            } else {
+                kl_buf_putc(json, ',');
+            }
             at++;
             continue;
         }
         struct kl_slice element = take_element(text, &at, room);
-        (element.ptr == NULL || has_json ? kl_buf_slice : kl_json_str)(
-            json, element.ptr != NULL ? element : KL_S("null"));
+        if (element.ptr == NULL) {
+            kl_buf_slice(json, KL_S("null"));
+        } else if (has_json) {
+            kl_buf_slice(json, element);
+        } else {
+            kl_json_str(json, element);
+        }
     }
     kl_buf_puts(json, is_vector ? "]" : "");
 }

@@ -40,7 +40,9 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
         kl_buf_be32(out, UINT32_MAX);
         if (!vals[i].null) {
             enum kl_rc rc = kl_pg_write_value(r->cols[i].type, r->binary != NULL && r->binary[i], &vals[i], out, err);
-            KL_TRY(out->failed ? KL_OK : rc);
+            if (rc != KL_OK && !out->failed) {
+                return rc;
+            }
         }
         if (!vals[i].null && !out->failed) {
             uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));

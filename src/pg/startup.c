@@ -180,11 +180,14 @@ void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl
  * offer, so it is rejected as a downgrade attack if the server made one. */
 static struct kl_slice header_of(const struct kl_wire__startup *u, struct kl_slice mechanism, struct kl_slice first) {
     bool offered = u->binding.len > 0, plain = kl_slice_eq_str(mechanism, "SCRAM-SHA-256");
-    struct kl_slice header = offered && kl_slice_eq_str(mechanism, "SCRAM-SHA-256-PLUS")
-                                 ? KL_S("p=tls-server-end-point,,")
-                             : !plain                                             ? KL_SLICE_NONE
-                             : !offered && kl_slice_starts_with(first, KL_S("y")) ? KL_S("y,,")
-                                                                                  : KL_S("n,,");
+    struct kl_slice header = KL_S("n,,");
+    if (offered && kl_slice_eq_str(mechanism, "SCRAM-SHA-256-PLUS")) {
+        header = KL_S("p=tls-server-end-point,,");
+    } else if (!plain) {
+        header = KL_SLICE_NONE;
+    } else if (!offered && kl_slice_starts_with(first, KL_S("y"))) {
+        header = KL_S("y,,");
+    }
     return kl_slice_starts_with(first, header) ? header : KL_SLICE_NONE;
 }
 

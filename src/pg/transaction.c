@@ -111,9 +111,13 @@ static void set_idle(struct kl_pg *s) {
     enum kl_wire__block block = s->transaction.block;
     int64_t now_us = kl_clock_wall_us();
     pthread_mutex_lock(&a->lock);
-    a->state = block == KL_WIRE__IDLE    ? KL_ACTIVITY_IDLE
-               : block == KL_WIRE__BEGUN ? KL_ACTIVITY_IN_TRANSACTION
-                                         : KL_ACTIVITY_FAILED;
+    if (block == KL_WIRE__IDLE) {
+        a->state = KL_ACTIVITY_IDLE;
+    } else if (block == KL_WIRE__BEGUN) {
+        a->state = KL_ACTIVITY_IN_TRANSACTION;
+    } else {
+        a->state = KL_ACTIVITY_FAILED;
+    }
     a->state_us = now_us;
     a->transaction_us = block == KL_WIRE__IDLE ? 0 : a->transaction_us;
     pthread_mutex_unlock(&a->lock);
@@ -156,6 +160,10 @@ void kl_wire__ready(struct kl_pg *s) {
     s->text = (struct kl_wire__text){0};
     kl_wire__then(s, say_ready);
     if (s->transaction.block == KL_WIRE__IDLE) {
-        (s->transaction.spoiled ? kl_wire__roll_back : kl_wire__commit)(s);
+        if (s->transaction.spoiled) {
+            kl_wire__roll_back(s);
+        } else {
+            kl_wire__commit(s);
+        }
     }
 }

@@ -22,10 +22,12 @@ struct kl_pg_field kl_pg_field_of(struct kl_type t) {
     if (pg & KL_PG_ARRAY) {
         return (struct kl_pg_field){type->array_oid ? type->array_oid : kl_pg_types[KL_PG_TEXT].array_oid, -1, -1};
     }
-    int32_t modifier = t.pg == KL_PG_NUMERIC && t.precision > 0 ? (t.precision << 16 | t.scale) + MODIFIER_OFFSET
-                       : t.dim == 0                             ? -1
-                       : pg == KL_PG_VECTOR                     ? t.dim
-                                                                : t.dim + MODIFIER_OFFSET;
+    int32_t modifier = -1;
+    if (t.pg == KL_PG_NUMERIC && t.precision > 0) {
+        modifier = (t.precision << 16 | t.scale) + MODIFIER_OFFSET;
+    } else if (t.dim != 0) {
+        modifier = pg == KL_PG_VECTOR ? t.dim : t.dim + MODIFIER_OFFSET;
+    }
     return (struct kl_pg_field){type->oid, type->len, modifier};
 }
 
@@ -67,8 +69,10 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
     if (v.type != ours) {
         KL_TRY(kl_val_cast(given, (struct kl_type){.id = ours}, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
     }
-    if (!w->binary) {
-        pg == KL_PG_BOOL ? kl_buf_putc(w->out, v.b ? 't' : 'f') : kl_val_to_text(&v, w->out);
+    if (!w->binary && pg == KL_PG_BOOL) {
+        kl_buf_putc(w->out, v.b ? 't' : 'f');
+    } else if (!w->binary) {
+        kl_val_to_text(&v, w->out);
     } else if (is_oid(pg)) {
         kl_buf_be32(w->out, (uint32_t)v.i);
     } else if (pg == KL_PG_CHAR) {
@@ -137,7 +141,11 @@ static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_sli
     struct kl_slice text = kl_slice_trim(json);
     if (kind == KL_JSON_NULL) {
         a->has_nulls = true;
-        w->binary ? kl_buf_be32(w->out, UINT32_MAX) : kl_buf_puts(w->out, "NULL");
+        if (w->binary) {
+            kl_buf_be32(w->out, UINT32_MAX);
+        } else {
+            kl_buf_puts(w->out, "NULL");
+        }
         return KL_OK;
     }
     struct kl_arena_mark mark = kl_arena_mark(&w->arena);
@@ -150,7 +158,11 @@ static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_sli
     size_t start = w->out->len;
     const struct kl_val v = kl_val_text(text);
     KL_TRY(write_scalar(w, a->element, &v));
-    w->binary ? put_be32_at(w->out, start - 4, (uint32_t)(w->out->len - start)) : quote_element(w->out, start);
+    if (w->binary) {
+        put_be32_at(w->out, start - 4, (uint32_t)(w->out->len - start));
+    } else {
+        quote_element(w->out, start);
+    }
     kl_arena_rewind(&w->arena, mark);
     return KL_OK;
 }
@@ -166,9 +178,14 @@ static enum kl_rc write_dimension(struct writer *w, struct array *a, struct kl_s
     }
     kl_buf_puts(w->out, braces ? "{" : "");
     for (size_t i = 0; kl_json_next(&walk, &key, &item); i++) {
-        kl_buf_puts(w->out, i == 0 || w->binary ? "" : braces ? "," : " ");
-        KL_TRY(
-            dimension + 1 < a->n_dimensions ? write_dimension(w, a, item, dimension + 1) : write_element(w, a, item));
+        if (i > 0 && !w->binary) {
+            kl_buf_puts(w->out, braces ? "," : " ");
+        }
+        if (dimension + 1 < a->n_dimensions) {
+            KL_TRY(write_dimension(w, a, item, dimension + 1));
+        } else {
+            KL_TRY(write_element(w, a, item));
+        }
     }
     kl_buf_puts(w->out, braces ? "}" : "");
     return KL_OK;
@@ -199,7 +216,9 @@ static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_
         kl_buf_be32(w->out, (uint32_t)a.lengths[i]);
         kl_buf_be32(w->out, !a.is_vector);
     }
-    KL_TRY(empty ? KL_OK : write_dimension(w, &a, json, 0));
+    if (!empty) {
+        KL_TRY(write_dimension(w, &a, json, 0));
+    }
     put_be32_at(w->out, start + 4, a.has_nulls);
     return KL_OK;
 }
@@ -209,7 +228,10 @@ static uint8_t element_of(uint8_t pg) {
     if (pg & KL_PG_ARRAY) {
         return kl_pg_types[pg & ~KL_PG_ARRAY].array_oid ? pg & ~KL_PG_ARRAY : KL_PG_TEXT;
     }
-    return pg == KL_PG_INT2VECTOR ? KL_PG_INT2 : pg == KL_PG_OIDVECTOR ? KL_PG_OID : KL_PG_DEFAULT;
+    if (pg == KL_PG_INT2VECTOR) {
+        return KL_PG_INT2;
+    }
+    return pg == KL_PG_OIDVECTOR ? KL_PG_OID : KL_PG_DEFAULT;
 }
 
 enum kl_rc kl_pg_write_value(
@@ -335,6 +357,8 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
     if (element_of(pg) == KL_PG_DEFAULT) {
         return read_scalar(t, binary, bytes, arena, ret, err);
     }
-    KL_TRY(binary ? read_binary_array(pg, bytes, arena, &bytes, err) : KL_OK);
+    if (binary) {
+        KL_TRY(read_binary_array(pg, bytes, arena, &bytes, err));
+    }
     return read_open_text(t, bytes, ret, err);
 }

@@ -71,9 +71,10 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cluster.election_timeout_ms must be longer than cluster.heartbeat_interval_ms, best by five times");
     }
-    return c->storage_durability == KL_CONFIG_DURABILITY_SYNC
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "storage.durability must be sync in a cluster");
+    if (c->storage_durability != KL_CONFIG_DURABILITY_SYNC) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "storage.durability must be sync in a cluster");
+    }
+    return KL_OK;
 }
 
 static bool has(const struct kl_config *c, const char *name) {
@@ -83,8 +84,10 @@ static bool has(const struct kl_config *c, const char *name) {
 
 static enum kl_rc remove_old(const struct kl_config *c, const char *name, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
-    return kl_dir_remove(path) == KL_OK ? KL_OK
-                                        : kl_fail(err, KL_E_IO, "cannot remove %s, which is of an earlier store", path);
+    if (kl_dir_remove(path) != KL_OK) {
+        return kl_fail(err, KL_E_IO, "cannot remove %s, which is of an earlier store", path);
+    }
+    return KL_OK;
 }
 
 /* Removes the vector indexes and the cached copies of remote files. They were derived from the previous store, and may
@@ -116,9 +119,10 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
         KL_TRY(remove_derived(c, err));
         return remove_old(c, "exports", err);
     }
-    return o->no_log && has(c, "rocksdb/CURRENT") && !has(c, "raft/base") && !has(c, "raft/log-00000001")
-               ? end_own_log(*o, err)
-               : KL_OK;
+    if (o->no_log && has(c, "rocksdb/CURRENT") && !has(c, "raft/base") && !has(c, "raft/log-00000001")) {
+        return end_own_log(*o, err);
+    }
+    return KL_OK;
 }
 
 /* Also checks for raft/base, because the store of a standalone server that has founded a cluster records its log

@@ -78,9 +78,11 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
     if (!kl_config__is_section(name)) {
         return unknown_key(l, &origin);
     }
-    return value->type == KL_TOML_TABLE ? KL_OK
-                                        : kl_fail(l->err, KL_E_INVALID_INPUT, "%s:%d: %.120s is %s, must be a table",
-                                              origin.file, origin.line, l->path.data, kl_toml_type_name(value->type));
+    if (value->type != KL_TOML_TABLE) {
+        return kl_fail(l->err, KL_E_INVALID_INPUT, "%s:%d: %.120s is %s, must be a table", origin.file, origin.line,
+            l->path.data, kl_toml_type_name(value->type));
+    }
+    return KL_OK;
 }
 
 /* Appends the contents of the file to `out`. Fails with KL_E_TOO_LARGE if they exceed the buffer's limit. */

@@ -108,7 +108,14 @@ static bool is_range(const char *text) {
     }
     memcpy(address, text, len);
     address[len] = '\0';
-    int64_t most = inet_pton(AF_INET, address, bytes) == 1 ? 32 : inet_pton(AF_INET6, address, bytes) == 1 ? 128 : -1;
+    int64_t most;
+    if (inet_pton(AF_INET, address, bytes) == 1) {
+        most = 32;
+    } else if (inet_pton(AF_INET6, address, bytes) == 1) {
+        most = 128;
+    } else {
+        return false;
+    }
     int64_t bits = 0;
     if (text[len] == '/' &&
         (text[len + 1] < '0' || text[len + 1] > '9' || !kl_parse_i64(kl_slice_str(text + len + 1), &bits))) {

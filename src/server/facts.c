@@ -63,12 +63,6 @@ static enum kl_rc settings(void *ctx, visit_setting *visit, void *vctx) {
     return rc;
 }
 
-static enum kl_rc stat_u64(visit_stat *visit, void *vctx, const char *name, uint64_t v) {
-    char text[24];
-    snprintf(text, sizeof text, "%llu", (unsigned long long)v);
-    return visit(vctx, name, text);
-}
-
 struct figure {
     const char *name;
     uint64_t value;
@@ -76,7 +70,9 @@ struct figure {
 
 static enum kl_rc visit_figures(const struct figure *f, size_t n, visit_stat *visit, void *vctx) {
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(stat_u64(visit, vctx, f[i].name, f[i].value));
+        char text[24];
+        snprintf(text, sizeof text, "%llu", (unsigned long long)f[i].value);
+        KL_TRY(visit(vctx, f[i].name, text));
     }
     return KL_OK;
 }

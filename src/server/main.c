@@ -171,7 +171,11 @@ static int run(const struct kl_config_args *args, char **argv) {
     int code = 0;
     if (args->action == KL_CONFIG_RUN) {
         code = serve(&config, &source, argv);
-    } else if ((args->action == KL_CONFIG_CHECK ? kl_server_check : kl_server_recover)(&config, &err) != KL_OK) {
+    } else if (args->action == KL_CONFIG_CHECK) {
+        if (kl_server_check(&config, &err) != KL_OK) {
+            code = complain(&err, 1);
+        }
+    } else if (kl_server_recover(&config, &err) != KL_OK) {
         code = complain(&err, 1);
     }
     kl_config_deinit(&config);

@@ -436,10 +436,11 @@ static enum kl_rc need_database(const char *folder, struct kl_err *err) {
     bool there = access(path, F_OK) == 0;
     int code = errno;
     free(path);
-    return there
-               ? KL_OK
-               : kl_fail(err, KL_E_NOT_FOUND, "There is no database in %s (%s): say where it is, by --data or --config",
-                     folder, strerror(code));
+    if (!there) {
+        return kl_fail(err, KL_E_NOT_FOUND, "There is no database in %s (%s): say where it is, by --data or --config",
+            folder, strerror(code));
+    }
+    return KL_OK;
 }
 
 /* Prints the digest of a cluster node's data, as system.digests shows it. Prints nothing for a standalone server. */

@@ -222,7 +222,11 @@ static enum kl_rc read_line(struct parser *p, kl_toml_visit *visit, void *ctx) {
         return KL_OK;
     }
     struct kl_toml value = {.line = p->line};
-    KL_TRY(is_at(p, "[") ? read_header(p, &value) : read_pair(p, &value));
+    if (is_at(p, "[")) {
+        KL_TRY(read_header(p, &value));
+    } else {
+        KL_TRY(read_pair(p, &value));
+    }
     if (!skip_line_end(p) && p->cur < p->end) {
         return fail_at(p, p->cur, "the line should end here");
     }

@@ -50,7 +50,9 @@ enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt
     const char *at = find_as_of(&p);
     if (at != NULL && !kl_sql__at_word(&p, "system") && !kl_sql__at_word(&p, "now")) {
         KL_TRY(kl_sql__take_moment(&p, ret_us));
-        KL_TRY(p.tok.kind == KL_TOK_END ? KL_OK : kl_sql__refuse_as_of(*stmt, false, KL_E_INVALID_SQL, err));
+        if (p.tok.kind != KL_TOK_END) {
+            return kl_sql__refuse_as_of(*stmt, false, KL_E_INVALID_SQL, err);
+        }
         *stmt = kl_slice_trim(kl_slice(stmt->ptr, (size_t)(at - stmt->ptr)));
     }
     return KL_OK;

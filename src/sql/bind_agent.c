@@ -21,7 +21,9 @@
 static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     bool is_shared = kl_table_is_shared(p->table);
     char action[200];
-    KL_TRY(p->restart ? kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err) : KL_OK);
+    if (p->restart) {
+        KL_TRY(kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err));
+    }
     snprintf(action, sizeof(action), "Writing to %.*s%s", KL_FMT(p->table->qualified),
         is_shared ? ", which others can read," : "");
     return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
@@ -47,10 +49,16 @@ static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_ta
 static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t;
     KL_TRY(kl_auth_may_use_namespace(s->role, p->create->ns, err));
-    KL_TRY(p->replace ? kl_agent_refuse(s, "CREATE OR REPLACE VIEW", err) : KL_OK);
-    KL_TRY(p->query->uses & KL_USES_SEQUENCE ? kl_agent_refuse(s, "A view that moves a sequence", err) : KL_OK);
+    if (p->replace) {
+        KL_TRY(kl_agent_refuse(s, "CREATE OR REPLACE VIEW", err));
+    }
+    if (p->query->uses & KL_USES_SEQUENCE) {
+        KL_TRY(kl_agent_refuse(s, "A view that moves a sequence", err));
+    }
     for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
-        KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
+        if (!kl_auth_may_query(s, t)) {
+            KL_TRY(kl_auth_may_read(s->role, t, err));
+        }
     }
     return KL_OK;
 }
@@ -120,7 +128,9 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
     } else if (p->alter->op != KL_ALTER_ADD || p->text.len > 0 || !has_harmless_default(t, &p->alter->add)) {
         return kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a short constant as default,", err);
     }
-    KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
+    if (!kl_auth_may_query(s, t)) {
+        KL_TRY(kl_auth_may_read(s->role, t, err));
+    }
     return kl_table_is_shared(t) ? kl_agent_refuse(s, "Changing a table that users share", err) : KL_OK;
 }
 
@@ -149,7 +159,10 @@ static unsigned scope_for_role(enum kl_plan_kind kind) {
 static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     char action[60];
     snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
-    KL_TRY(scope_for_role(p->kind) != 0 ? kl_agent_need(s, scope_for_role(p->kind), action, err) : KL_OK);
+    unsigned scope = scope_for_role(p->kind);
+    if (scope != 0) {
+        KL_TRY(kl_agent_need(s, scope, action, err));
+    }
     switch (p->kind) {
     case KL_PLAN_SELECT:
     case KL_PLAN_DUCK:

@@ -99,7 +99,13 @@ enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *par
             done = t.text.ptr + t.text.len;
         }
         bool any = t.kind == KL_TOK_WORD && (kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "all"));
-        before = any ? ANY : before == ANY && t.punct == '(' ? OPEN : NONE;
+        if (any) {
+            before = ANY;
+        } else if (before == ANY && t.punct == '(') {
+            before = OPEN;
+        } else {
+            before = NONE;
+        }
     }
     if (rc == KL_OK && done != query.ptr) {
         kl_buf_append(&out, done, (size_t)(query.ptr + query.len - done));

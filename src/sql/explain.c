@@ -62,8 +62,9 @@ static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *ou
         return;
     }
     const struct kl_expr_query *q = e->query;
+    const char *opening = q->n_left > 1 ? "((" : "(";
     for (size_t i = 0; i < q->n_left; i++) {
-        kl_buf_puts(out, i > 0 ? ", " : q->n_left > 1 ? "((" : "(");
+        kl_buf_puts(out, i > 0 ? ", " : opening);
         put_expr(p, e->args[q->n_given + i], out);
     }
     size_t n = 0;
@@ -82,7 +83,10 @@ static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *ou
 }
 
 static struct kl_slice col_name(const struct kl_table *t, int col) {
-    return col >= 0 ? kl_slice_str(t->cols[col].name) : col == KL_COL_DELETED ? KL_S("_deleted") : KL_S("_seq");
+    if (col >= 0) {
+        return kl_slice_str(t->cols[col].name);
+    }
+    return col == KL_COL_DELETED ? KL_S("_deleted") : KL_S("_seq");
 }
 
 static void set_names(
@@ -112,9 +116,10 @@ static void guard_parts(struct print *p, const struct kl_guard *g) {
         return;
     }
     bool brackets = permissive > 1 && permissive < g->n_parts;
+    text(p, brackets ? "(" : "");
     for (size_t i = 0; i < g->n_parts; i++) {
         if (!g->parts[i].restrictive) {
-            kl_buf_printf(p->out, "%s\"%s\"", n++ > 0 ? " OR " : brackets ? "(" : "", g->parts[i].policy);
+            kl_buf_printf(p->out, "%s\"%s\"", n++ > 0 ? " OR " : "", g->parts[i].policy);
         }
     }
     text(p, brackets ? ")" : "");
@@ -157,14 +162,20 @@ static void order(struct print *p, const struct kl_select *s, bool ordered) {
     }
     if (s->n_presorted > 0) {
         kl_buf_printf(p->out, "; rows come in the order of the first %zu, ties are sorted", s->n_presorted);
+    } else if (s->n_order_asked > 0 && ordered) {
+        text(p, "; rows come in this order");
     } else if (s->n_order_asked > 0) {
-        text(p, ordered ? "; rows come in this order" : s->limit ? "; sorted, keeping the first" : "; sorted");
+        text(p, s->limit ? "; sorted, keeping the first" : "; sorted");
     }
 }
 
 static void grouping(struct print *p, const char *label, const struct kl_grouping *g) {
     for (size_t i = 0; i < g->n_keys; i++) {
-        i == 0 ? line(p, label) : text(p, ", ");
+        if (i == 0) {
+            line(p, label);
+        } else {
+            text(p, ", ");
+        }
         expr(p, g->keys[i]);
     }
 }
@@ -212,7 +223,10 @@ static void clauses(struct print *p, const struct kl_select *s, const struct kl_
 static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given);
 
 static struct kl_slice step_name(const struct kl_step *s) {
-    return s->name.len > 0 ? s->name : kl_slice_str(s->table ? s->table->name : "query");
+    if (s->name.len > 0) {
+        return s->name;
+    }
+    return kl_slice_str(s->table ? s->table->name : "query");
 }
 
 /* Returns the qualified column name for a slot. A subquery that the binder has wrapped around a table has no column
@@ -277,14 +291,32 @@ static void subqueries(struct print *p, size_t first) {
     }
 }
 
+/* Returns the name of the table that a step reads, or a word for its other source of rows. */
+static const char *step_source(const struct kl_step *s) {
+    static const char *const operations[] = {"union", "intersect", "except"};
+    if (s->table) {
+        return s->table->qualified.ptr;
+    }
+    if (s->list) {
+        return "list";
+    }
+    if (s->is_recursive) {
+        return "recursion";
+    }
+    return s->n_more > 0 ? operations[s->operation] : "query";
+}
+
+/* Prints one step of a join: its source, statistics, access path, conditions and subqueries. */
 static void step(struct print *p, const struct kl_step *s, size_t number) {
     size_t named = p->n_named;
     line(p, "Step ");
-    const char *join = s->is_anti ? "anti join " : s->left ? "left join " : "";
-    const char *operation = (const char *[]){"union", "intersect", "except"}[s->operation];
-    const char *kind = s->list ? "list" : s->is_recursive ? "recursion" : s->n_more > 0 ? operation : "query";
-    const char *rows = s->table ? s->table->qualified.ptr : kind;
-    kl_buf_printf(p->out, "%zu: %s%s", number, join, rows);
+    const char *join = "";
+    if (s->is_anti) {
+        join = "anti join ";
+    } else if (s->left) {
+        join = "left join ";
+    }
+    kl_buf_printf(p->out, "%zu: %s%s", number, join, step_source(s));
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {
         kl_buf_printf(p->out, " AS %.*s", KL_FMT(s->name));
     }
@@ -292,7 +324,11 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     if (s->shared) {
         p->is_shared_shown[s->shared->number] = true;
     }
-    text(p, s->table ? "" : is_repeated ? ", the rows from above" : kl_step_runs_once(s) ? ", once" : ", for each row");
+    if (!s->table && is_repeated) {
+        text(p, ", the rows from above");
+    } else if (!s->table) {
+        text(p, kl_step_runs_once(s) ? ", once" : ", for each row");
+    }
     if (p->stats) {
         step_stats(p, s, &p->stats[s->number]);
     }
@@ -357,10 +393,13 @@ static void orders(struct print *p, const struct kl_select *all) {
     one_order(p, shown);
     for (const struct kl_select *s = all; s; s = s->other) {
         for (size_t i = 0; s != shown && i < s->n_steps; i++) {
-            i > 0 ? text(p, ", ")
-                  : line(p, !p->stats       ? "Or, by counting: "
-                            : has_run(p, s) ? "Given up: "
-                                            : "Not taken: ");
+            if (i > 0) {
+                text(p, ", ");
+            } else if (!p->stats) {
+                line(p, "Or, by counting: ");
+            } else {
+                line(p, has_run(p, s) ? "Given up: " : "Not taken: ");
+            }
             kl_buf_slice(p->out, step_name(&s->steps[i]));
         }
     }
@@ -434,9 +473,12 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
 
 /* Prints the plan of an INSERT, UPDATE or DELETE, including its policies and any query that supplies its rows. */
 static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
-    const char *verb = plan->kind == KL_PLAN_INSERT   ? "Insert into "
-                       : plan->kind == KL_PLAN_UPDATE ? "Update "
-                                                      : "Delete from ";
+    const char *verb = "Delete from ";
+    if (plan->kind == KL_PLAN_INSERT) {
+        verb = "Insert into ";
+    } else if (plan->kind == KL_PLAN_UPDATE) {
+        verb = "Update ";
+    }
     const struct kl_plan_write *w = plan->write;
     line(p, verb);
     text(p, plan->table->qualified.ptr);

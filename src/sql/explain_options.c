@@ -27,7 +27,9 @@ static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
     bool on;
     if (kl_sql__take(p, "analyze")) {
         KL_TRY(take_switch(p, &on));
-        *ret = *ret == KL_EXPLAIN_POLICIES ? *ret : on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
+        if (*ret != KL_EXPLAIN_POLICIES) {
+            *ret = on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
+        }
         return KL_OK;
     }
     if (kl_sql__take(p, "policies")) {

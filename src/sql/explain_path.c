@@ -132,7 +132,10 @@ static struct kl_way way_of(
 /* Returns the statistics for alternative i of an access path: 0 is the path itself, 1 to n_others are its `others`, and
  * n_others + 1 is the partition scan. */
 static struct kl_way nth_way(const struct kl_ways *all, const struct kl_access_path *a, size_t i) {
-    return way_of(all, a, i == 0 ? a : i <= a->n_others ? &a->others[i - 1] : NULL);
+    if (i == 0) {
+        return way_of(all, a, a);
+    }
+    return way_of(all, a, i <= a->n_others ? &a->others[i - 1] : NULL);
 }
 
 uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_access_path *a) {
@@ -149,7 +152,11 @@ uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_acc
 /* Prints the line for an alternative that was used. `all` is the total number of executions of the access path. */
 static void taken(const struct kl_path_print *p, const struct kl_way *w, const char *label, int64_t all) {
     line(p, label);
-    w->by ? ranges(p, w->by) : text(p, "rows by _seq");
+    if (w->by) {
+        ranges(p, w->by);
+    } else {
+        text(p, "rows by _seq");
+    }
     if (w->by != w->path && (w->path->ordered || w->path->n_ordered > 0)) {
         text(p, "; sorted");
     }

@@ -42,16 +42,19 @@ static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
         return refuse_part(err, "read a table without a primary key",
             "Messages name rows by their keys: ALTER TABLE .. ADD PRIMARY KEY.");
     }
-    return p->select->tombstones
-               ? refuse_part(err, "read deleted rows", "A row that is deleted leaves the answer, with a message.")
-               : KL_OK;
+    if (p->select->tombstones) {
+        return refuse_part(err, "read deleted rows", "A row that is deleted leaves the answer, with a message.");
+    }
+    return KL_OK;
 }
 
 #define CLOCK_IN_WHERE "Select the row's own time: every message has the time at which it was written."
 
 static enum kl_rc check_timeless(const struct kl_expr *e, struct kl_err *err) {
-    return e != NULL && kl_sql__reads_clock(e) ? refuse_part(err, "read the clock outside of WHERE", CLOCK_IN_WHERE)
-                                               : KL_OK;
+    if (e != NULL && kl_sql__reads_clock(e)) {
+        return refuse_part(err, "read the clock outside of WHERE", CLOCK_IN_WHERE);
+    }
+    return KL_OK;
 }
 
 /* Checks that the output columns do not read the clock, and that their names are unique and not reserved for
@@ -125,7 +128,9 @@ static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, 
     }
     KL_TRY(check_outputs(s, err));
     KL_TRY(check_aggregates(s, err));
-    KL_TRY(s->stages != NULL ? check_stages(s->stages, err) : KL_OK);
+    if (s->stages != NULL) {
+        KL_TRY(check_stages(s->stages, err));
+    }
     struct kl_steps steps;
     struct kl_eval ev = kl_standing_eval(b, arena, &steps);
     return s->filter != NULL ? kl_standing_check_time(s->filter, &ev, err) : KL_OK;
@@ -182,7 +187,10 @@ enum kl_rc kl_standing_ranges(const struct kl_plan *p, struct kl_eval *ev, const
             continue;
         }
         struct kl_range_values *v = KL_ARENA_NEW(ev->arena, struct kl_range_values);
-        KL_TRY(v != NULL ? kl_sql_eval_range(&d, p->table, ev, v, NULL) : KL_E_TOO_LARGE);
+        if (v == NULL) {
+            return KL_E_TOO_LARGE;
+        }
+        KL_TRY(kl_sql_eval_range(&d, p->table, ev, v, NULL));
         if (v->col >= 0) {
             v->next = list;
             list = v;
@@ -262,7 +270,9 @@ enum kl_rc kl_standing_count(
         struct kl_val v = kl_val_bool(true);
         bool counts;
         KL_TRY(kl_expr_test_row(a->filter, ev, &counts, err));
-        KL_TRY(counts && a->arg != NULL ? kl_expr_eval(a->arg, ev, &v, err) : KL_OK);
+        if (counts && a->arg != NULL) {
+            KL_TRY(kl_expr_eval(a->arg, ev, &v, err));
+        }
         if (!counts || v.null) {
             continue;
         }

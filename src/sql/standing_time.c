@@ -103,9 +103,10 @@ static size_t count_clocks(const struct kl_expr *e) {
 }
 
 enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err) {
-    return count_clocks(filter) <= CLOCKS_MAX
-               ? check_comparisons(filter, ev, err)
-               : kl_fail(err, KL_E_UNSUPPORTED, "a standing query reads the clock at most %d times", CLOCKS_MAX);
+    if (count_clocks(filter) > CLOCKS_MAX) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a standing query reads the clock at most %d times", CLOCKS_MAX);
+    }
+    return check_comparisons(filter, ev, err);
 }
 
 /* ---- transitions ---- */

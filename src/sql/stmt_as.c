@@ -12,7 +12,9 @@ static enum kl_rc take_user(struct kl_parser *p, struct kl_slice *ret) {
     if (p->tok.kind == KL_TOK_PARAM) {
         KL_TRY(kl_sql__take_param(p, ret));
     } else if (p->tok.kind == KL_TOK_STRING || p->tok.kind == KL_TOK_WORD || p->tok.kind == KL_TOK_IDENT) {
-        KL_TRY(kl_sql__user_id(&p->tok, p->arena, ret) == KL_OK ? KL_OK : fail(p, at, "has an invalid name"));
+        if (kl_sql__user_id(&p->tok, p->arena, ret) != KL_OK) {
+            return fail(p, at, "has an invalid name");
+        }
         kl_sql__advance(p);
     }
     return kl_slice_trim(*ret).len > 0 ? KL_OK : fail(p, at, "username cannot be empty");

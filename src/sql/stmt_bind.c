@@ -104,7 +104,10 @@ static enum kl_rc finish(
     b->ret->plan = plan;
     b->ret->vals = vals;
     b->ret->n_vals = n > 0 ? n * width : n_vals;
-    b->ret->n_rows = plan->kind != KL_PLAN_INSERT ? 0 : rows > 0 ? rows : plan->insert->n_rows;
+    b->ret->n_rows = 0;
+    if (plan->kind == KL_PLAN_INSERT) {
+        b->ret->n_rows = rows > 0 ? rows : plan->insert->n_rows;
+    }
     return KL_OK;
 }
 
@@ -345,9 +348,10 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
         return kl_sql__refuse_as_of(b->stmt, false, KL_E_INVALID_SQL, b->err);
     }
     b->ret->as_of_us = moment_us;
-    return query->kind == KL_PLAN_SELECT && query->select->tombstones
-               ? kl_fail(b->err, KL_E_INVALID_SQL, "AS OF reads the rows that lived then: leave _deleted out")
-               : KL_OK;
+    if (query->kind == KL_PLAN_SELECT && query->select->tombstones) {
+        return kl_fail(b->err, KL_E_INVALID_SQL, "AS OF reads the rows that lived then: leave _deleted out");
+    }
+    return KL_OK;
 }
 
 /* Binds the statement inside EXECUTE AS USER and records the target user. Rejects transaction control statements. */
@@ -439,7 +443,10 @@ static enum kl_rc bind_any(struct binding *b) {
     }
     struct kl_plan *plan;
     enum kl_rc rc = kl_sql__bind_command(b->ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
-    KL_TRY(rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(b->stmt, false, rc, b->err) : rc);
+    if (rc == KL_E_INVALID_SQL) {
+        return kl_sql__refuse_as_of(b->stmt, false, rc, b->err);
+    }
+    KL_TRY(rc);
     b->ret->plan = plan;
     return KL_OK;
 }

@@ -361,7 +361,10 @@ static int by_key(const void *a, const void *b, void *batch) {
         return x->cf < y->cf ? -1 : 1;
     }
     int order = kl_slice_cmp(kl_batch__key(batch, x), kl_batch__key(batch, y));
-    return order != 0 ? order : x < y ? -1 : x > y;
+    if (order != 0) {
+        return order;
+    }
+    return x < y ? -1 : x > y;
 }
 
 /* Sorts each run of operations between range deletions separately, so that no operation moves across a range

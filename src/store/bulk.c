@@ -153,7 +153,9 @@ static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, str
     struct kl_slice key = kl_batch__key(w->piece, taken), value = kl_batch__value(w->piece, taken);
     uint64_t bytes = 0;
     char *error = NULL;
-    KL_TRY(w->table ? KL_OK : begin_table(w, err));
+    if (!w->table) {
+        KL_TRY(begin_table(w, err));
+    }
     if (taken->del) {
         rocksdb_sstfilewriter_delete(w->table, key.ptr, key.len, &error);
     } else {
@@ -163,7 +165,9 @@ static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, str
         return kl_store__error(error, "cannot write a file of a large commit", err);
     }
     rocksdb_sstfilewriter_file_size(w->table, &bytes);
-    KL_TRY(bytes >= TABLE_BYTES ? end_table(w, err) : KL_OK);
+    if (bytes >= TABLE_BYTES) {
+        KL_TRY(end_table(w, err));
+    }
     return kl_batch_bytes(w->piece) >= PIECE_BYTES ? end_piece(w, err) : KL_OK;
 }
 
@@ -229,7 +233,9 @@ static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
  * wait for that flush. */
 static enum kl_rc write_out_memtables(const struct kl_bulk *b, struct kl_err *err) {
     for (int i = 0; i < KL_CF_COUNT; i++) {
-        KL_TRY(b->tables[i].n > 0 ? kl_store_write_out(b->store, i, err) : KL_OK);
+        if (b->tables[i].n > 0) {
+            KL_TRY(kl_store_write_out(b->store, i, err));
+        }
     }
     return KL_OK;
 }
@@ -413,7 +419,9 @@ static enum kl_rc remove_record(struct kl_store *s, struct kl_slice name, struct
 
 static enum kl_rc end_bulk(struct kl_store *s, struct kl_bulk *b, bool taken, struct kl_err *err) {
     struct kl_slice name = kl_slice_str(b->name);
-    KL_TRY(taken ? KL_OK : write_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
+    if (!taken) {
+        KL_TRY(write_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
+    }
     KL_TRY(kl_fault_check("bulk.end", err));
     KL_TRY(remove_record(s, name, err));
     b->state = COMMITTED;
@@ -440,7 +448,9 @@ enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batc
     bool taken = take_families(s, batches, n, err) == KL_OK;
     for (size_t i = 0; i < n; i++) {
         b = kl_batch__bulk(batches[i]);
-        KL_TRY(b != NULL ? end_bulk(s, b, taken, err) : KL_OK);
+        if (b != NULL) {
+            KL_TRY(end_bulk(s, b, taken, err));
+        }
     }
     return KL_OK;
 }
@@ -454,8 +464,10 @@ enum kl_rc kl_store__pieces_open(
     if (ret->file) {
         return KL_OK;
     }
-    return errno == ENOENT ? kl_fail(err, KL_E_NOT_FOUND, "the file of a large commit is gone")
-                           : fail_file("open", err);
+    if (errno == ENOENT) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the file of a large commit is gone");
+    }
+    return fail_file("open", err);
 }
 
 enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *ret, struct kl_err *err) {
@@ -473,9 +485,10 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
     }
     KL_GROW(p->piece, p->cap, len);
     *ret = kl_slice(p->piece, len);
-    return fread(p->piece, 1, len, p->file) == len && XXH3_64bits(p->piece, len) == hash
-               ? KL_OK
-               : kl_fail(err, KL_E_CORRUPT, "the file of a large commit is damaged");
+    if (fread(p->piece, 1, len, p->file) != len || XXH3_64bits(p->piece, len) != hash) {
+        return kl_fail(err, KL_E_CORRUPT, "the file of a large commit is damaged");
+    }
+    return KL_OK;
 }
 
 void kl_store__pieces_close(struct kl_store__pieces *p) {

@@ -98,7 +98,7 @@ void kl_store__reclaim_ranges(struct kl_store *s);
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
 /* Creates the reserve file for the database at `path` if the disk has enough space. `headroom` is
  * kl_store.headroom_bytes. Returns true if the reserve exists or the file system cannot allocate one. */
-bool kl_store__keep_reserve(const char *path, uint64_t kept);
+bool kl_store__keep_reserve(const char *path, uint64_t headroom);
 
 /* Converts a RocksDB error string to a result code, sets err to "<doing>: <error>", and frees the string.
  * KL_E_DISK_FULL means that nothing was written and that RocksDB will recover by itself. */

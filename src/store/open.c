@@ -98,7 +98,11 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     KL_TRY(kl_dir_make(options->path, 0700, err));
     struct kl_store *s = kl_xcalloc(1, sizeof(*s));
     s->path = kl_xstrdup(options->path);
-    s->bulk_ops = options->no_log ? SIZE_MAX : options->bulk_ops > 0 ? options->bulk_ops : DEFAULT_BULK_OPS;
+    if (options->no_log) {
+        s->bulk_ops = SIZE_MAX;
+    } else {
+        s->bulk_ops = options->bulk_ops > 0 ? options->bulk_ops : DEFAULT_BULK_OPS;
+    }
     pthread_mutex_init(&s->before_lock, NULL);
     pthread_mutex_init(&s->kept_lock, NULL);
     init_commits(&s->commits);

@@ -20,7 +20,10 @@ static int by_key(const void *x, const void *y, void *ctx) {
     const struct kl_batch__op *a = *(const struct kl_batch__op *const *)x;
     const struct kl_batch__op *b = *(const struct kl_batch__op *const *)y;
     int c = kl_slice_cmp(kl_batch__key(ctx, a), kl_batch__key(ctx, b));
-    return c != 0 ? c : a < b ? 1 : a > b ? -1 : 0; /* of one key the newest first */
+    if (c != 0) {
+        return c;
+    }
+    return (a < b) - (a > b); /* for equal keys, the newest operation comes first */
 }
 
 struct kl_overlay *kl_overlay__new(

@@ -227,7 +227,9 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
         compact(s, s->cf[whole[i]], KL_SLICE_NONE, KL_SLICE_NONE);
     }
     for (int i = KL_CF_META + 1; i < KL_CF_LOG; i++) {
-        KL_TRY(stop && *stop ? kl_fail(err, KL_E_CANCELLED, "stopped") : KL_OK);
+        if (stop && *stop) {
+            return kl_fail(err, KL_E_CANCELLED, "stopped");
+        }
         compact(s, s->cf[i], from, to);
     }
     if (count_failures(s) != failures) {

@@ -83,7 +83,9 @@ static enum kl_rc sync_log(struct kl_tail *t, uint64_t end, struct kl_err *err) 
         return KL_OK;
     }
     rocksdb_flush_wal(t->store->db, 1, &error);
-    KL_TRY(error ? kl_store__error(error, "cannot write the store's log", err) : KL_OK);
+    if (error) {
+        return kl_store__error(error, "cannot write the store's log", err);
+    }
     t->synced = end;
     return KL_OK;
 }
@@ -227,7 +229,12 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
             return kl_fail(err, KL_E_CORRUPT, "the store's log has an operation of kind %u", tag);
         }
         uint64_t family = named ? kl_read_varint(r) : 0;
-        *ret = (struct kl_op){.kind = puts ? KL_OP_PUT : range ? KL_OP_RANGE : KL_OP_DELETE};
+        *ret = (struct kl_op){.kind = KL_OP_DELETE};
+        if (puts) {
+            ret->kind = KL_OP_PUT;
+        } else if (range) {
+            ret->kind = KL_OP_RANGE;
+        }
         ret->key = kl_read_lstr(r);
         ret->value = puts || range ? kl_read_lstr(r) : KL_SLICE_NONE;
         if (r->failed) {

@@ -106,12 +106,21 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     if (dirty == 0) {
         return KL_OK;
     }
-    KL_TRY(s->no_log ? KL_OK : kl_store_check_commit(s, bytes, err));
+    if (!s->no_log) {
+        KL_TRY(kl_store_check_commit(s, bytes, err));
+    }
     if (kl_fault("store.commit")) {
         return kl_fail(err, KL_E_IO, "cannot commit: fault point");
     }
-    const rocksdb_writeoptions_t *how = !sync ? s->write_unsynced : ranges ? s->write_ranges : s->write_synced;
-    KL_TRY(dirty == 1 ? kl_store__write(s, kl_batch__rep(last), how, err) : write_merged(s, batches, n, how, err));
+    const rocksdb_writeoptions_t *how = s->write_unsynced;
+    if (sync) {
+        how = ranges ? s->write_ranges : s->write_synced;
+    }
+    if (dirty == 1) {
+        KL_TRY(kl_store__write(s, kl_batch__rep(last), how, err));
+    } else {
+        KL_TRY(write_merged(s, batches, n, how, err));
+    }
     if (ranges && s->no_log) {
         count_ranges(s, batches, n);
     }

@@ -17,10 +17,6 @@ struct found {
     bool any; /* every document is a candidate */
 };
 
-static enum kl_rc no_room(const struct search *s) {
-    return kl_fail(s->err, KL_E_TOO_LARGE, "the search finds more texts than fit into its memory");
-}
-
 /* Computes the union (if `either`) or the intersection of two sets in the arena. ret may be the same as a or b. */
 static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, const struct kl_text_set *b, bool either,
     struct kl_text_set *ret) {
@@ -68,7 +64,11 @@ static enum kl_rc find(const struct search *s, uint32_t at, struct found *ret) {
     }
     KL_TRY(find(s, n->right, &r));
     if (l.any || r.any) {
-        *ret = either ? (struct found){.any = true} : l.any ? r : l;
+        if (either) {
+            *ret = (struct found){.any = true};
+        } else {
+            *ret = l.any ? r : l;
+        }
         return KL_OK;
     }
     return merge(s, &l.set, &r.set, either, &ret->set);
@@ -78,7 +78,9 @@ enum kl_rc kl_text_candidates(const struct kl_text_query *q, kl_text_find_word *
     struct kl_arena *arena, struct kl_text_set *ret, bool *ret_any, struct kl_err *err) {
     struct search s = {q, find_in, ctx, arena, err};
     struct found all = {0};
-    KL_TRY(q->root == KL_TEXT__NONE ? KL_OK : find(&s, q->root, &all));
+    if (q->root != KL_TEXT__NONE) {
+        KL_TRY(find(&s, q->root, &all));
+    }
     *ret = all.set;
     *ret_any = all.any;
     return KL_OK;

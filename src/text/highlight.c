@@ -55,16 +55,26 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
 static void put(struct kl_buf *out, struct kl_slice s, bool html) {
     for (size_t i = 0; i < s.len; i++) {
         char c = s.ptr[i];
-        const char *entity = !html      ? NULL
-                             : c == '<' ? "&lt;"
-                             : c == '>' ? "&gt;"
-                             : c == '&' ? "&amp;"
-                             : c == '"' ? "&quot;"
-                                        : NULL;
-        if (entity) {
-            kl_buf_puts(out, entity);
-        } else {
+        if (!html) {
             kl_buf_putc(out, c);
+            continue;
+        }
+        switch (c) {
+        case '<':
+            kl_buf_puts(out, "&lt;");
+            break;
+        case '>':
+            kl_buf_puts(out, "&gt;");
+            break;
+        case '&':
+            kl_buf_puts(out, "&amp;");
+            break;
+        case '"':
+            kl_buf_puts(out, "&quot;");
+            break;
+        default:
+            kl_buf_putc(out, c);
+            break;
         }
     }
 }

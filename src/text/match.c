@@ -99,7 +99,11 @@ static struct places merge(
     for (uint32_t i = 0, j = 0; i < l->n || j < r->n;) {
         uint64_t a = i < l->n ? (uint64_t)l->at[i] + l_shift : UINT64_MAX;
         uint64_t b = j < r->n ? (uint64_t)r->at[j] + r_shift : UINT64_MAX;
-        if (which & (a == b ? BOTH : a < b ? LEFT : RIGHT)) {
+        unsigned side = BOTH;
+        if (a != b) {
+            side = a < b ? LEFT : RIGHT;
+        }
+        if (which & side) {
             ret.own[ret.n++] = (uint32_t)KL_MIN(a, b);
         }
         i += a <= b;
@@ -123,18 +127,30 @@ static bool find_not(const struct kl_text_query *q, uint32_t at, struct places *
 static bool find_both(
     const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, struct places *ret) {
     bool neither = l->negated && r->negated;
-    *ret = merge(l, r, l_shift, r_shift, neither ? BOTH | LEFT | RIGHT : l->negated ? RIGHT : r->negated ? LEFT : BOTH);
+    unsigned which = BOTH;
+    if (neither) {
+        which = BOTH | LEFT | RIGHT;
+    } else if (l->negated) {
+        which = RIGHT;
+    } else if (r->negated) {
+        which = LEFT;
+    }
+    *ret = merge(l, r, l_shift, r_shift, which);
     ret->negated = neither;
     return neither || ret->n > 0;
 }
 
 static bool find_either(
     const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, struct places *ret) {
-    *ret = merge(l, r, l_shift, r_shift,
-        l->negated && r->negated ? BOTH
-        : l->negated             ? LEFT
-        : r->negated             ? RIGHT
-                                 : BOTH | LEFT | RIGHT);
+    unsigned which = BOTH | LEFT | RIGHT;
+    if (l->negated && r->negated) {
+        which = BOTH;
+    } else if (l->negated) {
+        which = LEFT;
+    } else if (r->negated) {
+        which = RIGHT;
+    }
+    *ret = merge(l, r, l_shift, r_shift, which);
     ret->negated = l->negated || r->negated;
     return ret->negated || ret->n > 0;
 }
@@ -158,7 +174,12 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
         l_shift = n->distance + r.width;
         r_shift = 0;
     }
-    bool is = (n->op == KL_TEXT__OR ? find_either : find_both)(&l, &r, l_shift, r_shift, ret);
+    bool is;
+    if (n->op == KL_TEXT__OR) {
+        is = find_either(&l, &r, l_shift, r_shift, ret);
+    } else {
+        is = find_both(&l, &r, l_shift, r_shift, ret);
+    }
     ret->width = width;
     free(l.own);
     free(r.own);

@@ -92,7 +92,10 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
     }
     struct kl_slice word = chunk(b);
     bool star = word.len > 1 && word.ptr[word.len - 1] == '*';
-    enum kl_text_part last = !star ? KL_TEXT_WHOLE : b->syntax == KL_TEXT_SEARCH ? KL_TEXT_WRITTEN : KL_TEXT_PREFIX;
+    enum kl_text_part last = KL_TEXT_WHOLE;
+    if (star) {
+        last = b->syntax == KL_TEXT_SEARCH ? KL_TEXT_WRITTEN : KL_TEXT_PREFIX;
+    }
     return words_of(b, word, KL_TEXT__PHRASE, last, ret);
 }
 
@@ -111,8 +114,11 @@ static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *re
     bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
     for (skip_blanks(b); !ends(b); skip_blanks(b)) {
         if (!any && takes_or(b, has_left)) {
-            KL_TRY(has_or ? kl_text__join(b, KL_TEXT__OR, 0, before, all, &before) : KL_OK);
-            before = has_or ? before : all;
+            if (has_or) {
+                KL_TRY(kl_text__join(b, KL_TEXT__OR, 0, before, all, &before));
+            } else {
+                before = all;
+            }
             all = (struct kl_text__part){.node = KL_TEXT__NONE};
             has_or = true;
             has_left = false;
@@ -121,7 +127,9 @@ static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *re
         bool negated = next(b) == '-';
         b->at += negated;
         KL_TRY(web_operand(b, &one));
-        KL_TRY(negated ? kl_text__negate(b, one, &one) : KL_OK);
+        if (negated) {
+            KL_TRY(kl_text__negate(b, one, &one));
+        }
         struct kl_text__part *to = any && negated ? &ruled_out : &all;
         KL_TRY(kl_text__join(b, any && !negated ? KL_TEXT__OR : KL_TEXT__AND, 0, *to, one, to));
         has_left = true;
@@ -255,13 +263,20 @@ static enum kl_rc formula_not(struct kl_text__builder *b, struct kl_text__part *
     return rc;
 }
 
+/* Parses one operand of `op`, which is an expression of the next higher precedence. */
+static enum kl_rc formula_operand(struct kl_text__builder *b, enum kl_text__op op, struct kl_text__part *ret) {
+    if (op == KL_TEXT__PHRASE) {
+        return formula_not(b, ret);
+    }
+    return formula(b, op == KL_TEXT__OR ? KL_TEXT__AND : KL_TEXT__PHRASE, ret);
+}
+
 static enum kl_rc formula(struct kl_text__builder *b, enum kl_text__op op, struct kl_text__part *ret) {
-    enum kl_text__op below = op == KL_TEXT__OR ? KL_TEXT__AND : KL_TEXT__PHRASE;
     struct kl_text__part more;
     uint32_t distance = 0;
-    KL_TRY(op == KL_TEXT__PHRASE ? formula_not(b, ret) : formula(b, below, ret));
+    KL_TRY(formula_operand(b, op, ret));
     while (takes_operator(b, op, &distance)) {
-        KL_TRY(op == KL_TEXT__PHRASE ? formula_not(b, &more) : formula(b, below, &more));
+        KL_TRY(formula_operand(b, op, &more));
         KL_TRY(kl_text__join(b, op, distance, *ret, more, ret));
     }
     return KL_OK;

@@ -176,14 +176,27 @@ void kl_text_query_free(struct kl_text_query *q) {
 static void print_word(const struct kl_text__term *t, struct kl_buf *out) {
     kl_buf_putc(out, '\'');
     for (size_t i = 0; i < t->stem.len; i++) {
-        kl_buf_puts(out, t->stem.ptr[i] == '\'' ? "'" : t->stem.ptr[i] == '\\' ? "\\" : "");
+        if (t->stem.ptr[i] == '\'' || t->stem.ptr[i] == '\\') {
+            kl_buf_putc(out, t->stem.ptr[i]);
+        }
         kl_buf_putc(out, t->stem.ptr[i]);
     }
     kl_buf_puts(out, t->part != KL_TEXT_WHOLE ? "':*" : "'");
 }
 
 static int rank_of(uint8_t op) {
-    return op == KL_TEXT__OR ? 1 : op == KL_TEXT__AND ? 2 : op == KL_TEXT__PHRASE ? 3 : op == KL_TEXT__NOT ? 4 : 5;
+    switch (op) {
+    case KL_TEXT__OR:
+        return 1;
+    case KL_TEXT__AND:
+        return 2;
+    case KL_TEXT__PHRASE:
+        return 3;
+    case KL_TEXT__NOT:
+        return 4;
+    default:
+        return 5;
+    }
 }
 
 /* Appends the subtree at node `at`, in parentheses if its precedence is lower than `outer`. */
@@ -202,8 +215,10 @@ static void print(const struct kl_text_query *q, uint32_t at, int outer, struct 
         print(q, n->left, rank, out);
         if (n->op == KL_TEXT__PHRASE && n->distance != 1) {
             kl_buf_printf(out, " <%u> ", n->distance);
+        } else if (n->op == KL_TEXT__PHRASE) {
+            kl_buf_puts(out, " <-> ");
         } else {
-            kl_buf_puts(out, n->op == KL_TEXT__OR ? " | " : n->op == KL_TEXT__AND ? " & " : " <-> ");
+            kl_buf_puts(out, n->op == KL_TEXT__OR ? " | " : " & ");
         }
         print(q, n->right, rank + (n->op == KL_TEXT__PHRASE), out);
     }

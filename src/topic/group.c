@@ -21,16 +21,18 @@
 /* ---- argument validation ---- */
 
 enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err) {
-    return partition < (int64_t)t->options.partitions
-               ? KL_OK
-               : kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s' has no partition %lld: it has 0 to %u",
-                     KL_FMT(t->qualified), (long long)partition, t->options.partitions - 1);
+    if (partition >= (int64_t)t->options.partitions) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s' has no partition %lld: it has 0 to %u", KL_FMT(t->qualified),
+            (long long)partition, t->options.partitions - 1);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err) {
-    return group.len <= KL_GROUP_NAME_MAX && (group.len == 0 || memchr(group.ptr, 0, group.len) == NULL)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "The name of a group has at most %d bytes", KL_GROUP_NAME_MAX);
+    if (group.len > KL_GROUP_NAME_MAX || (group.len > 0 && memchr(group.ptr, 0, group.len) != NULL)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "The name of a group has at most %d bytes", KL_GROUP_NAME_MAX);
+    }
+    return KL_OK;
 }
 
 /* ---- positions ---- */
@@ -206,9 +208,11 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
     struct kl_progress *p;
     int64_t now = kl_clock_mono_ns();
     if (op->kind == KL_TOPIC_PUBLISH) {
-        return op->value.len <= KL_MESSAGE_MAX ? KL_OK
-                                               : kl_fail(err, KL_E_TOO_LARGE, "A message has at most %u bytes, not %zu",
-                                                     KL_MESSAGE_MAX, op->value.len);
+        if (op->value.len > KL_MESSAGE_MAX) {
+            return kl_fail(
+                err, KL_E_TOO_LARGE, "A message has at most %u bytes, not %zu", KL_MESSAGE_MAX, op->value.len);
+        }
+        return KL_OK;
     }
     if (op->kind != KL_TOPIC_ACK && op->kind != KL_TOPIC_ACK_UPTO) {
         KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));

@@ -88,8 +88,10 @@ static enum kl_rc read_log_record(
     l->bytes = kl_read_varint(&r);
     bool bad = r.failed || r.ptr != r.end || l->begin > l->next;
     kl_pinned_release(&p);
-    return bad ? kl_fail(err, KL_E_CORRUPT, "the log record of topic %u, partition %u is damaged", topic, partition)
-               : KL_OK;
+    if (bad) {
+        return kl_fail(err, KL_E_CORRUPT, "the log record of topic %u, partition %u is damaged", topic, partition);
+    }
+    return KL_OK;
 }
 
 /* Loads a partition's offset range and size from its log record and its last message. `l` must be zeroed. */

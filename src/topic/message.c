@@ -205,8 +205,10 @@ enum kl_rc kl_topic__encode_row(
         kl_arena_init(&arena, 0);
         enum kl_rc rc = put_key_message(out, c, &arena);
         kl_arena_deinit(&arena);
-        return rc == KL_OK ? KL_OK
-                           : kl_fail(err, rc, "a row of table %.*s cannot be read", KL_FMT(c->table->qualified));
+        if (rc != KL_OK) {
+            return kl_fail(err, rc, "a row of table %.*s cannot be read", KL_FMT(c->table->qualified));
+        }
+        return KL_OK;
     }
     kl_buf_varint(out, c->table->id);
     kl_buf_varint(out, c->table->version);

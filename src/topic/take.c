@@ -390,8 +390,8 @@ static enum kl_rc choose_messages(
 }
 
 /* Reads messages without a group or leases, passes them to `visit`, and sets the output fields of `c`. */
-static enum kl_rc look(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, kl_visit_message *visit,
-    void *ctx, struct kl_err *err) {
+static enum kl_rc read_without_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
+    kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct handed handed[KL_CONSUME_MAX];
     struct look l = {.ts = ts,
         .s = s,
@@ -425,7 +425,7 @@ enum kl_rc kl_topic_take(
     }
     pthread_mutex_unlock(&ts->state_lock);
     KL_TRY(rc);
-    rc = c->group.len > 0 ? take_for_group(ts, s, c, visit, ctx, err) : look(ts, s, c, visit, ctx, err);
+    rc = c->group.len > 0 ? take_for_group(ts, s, c, visit, ctx, err) : read_without_group(ts, s, c, visit, ctx, err);
     pthread_mutex_lock(&ts->state_lock);
     kl_topic__state_unref(s);
     pthread_mutex_unlock(&ts->state_lock);

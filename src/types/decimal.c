@@ -360,7 +360,9 @@ static enum kl_rc from_binary(
         }
         if (group > 0 && zeros > -4) {
             fits = zeros + kl_types__dec_digits(group) <= KL_DEC_DIGITS;
-            sum += !fits ? 0 : zeros < 0 ? group / kl_types__pow10(-zeros) : group * kl_types__pow10(zeros);
+            if (fits) {
+                sum += zeros < 0 ? group / kl_types__pow10(-zeros) : group * kl_types__pow10(zeros);
+            }
         }
     }
     if (!fits) {

@@ -98,7 +98,13 @@ static double exactly(enum kl_metric m, const loose_float *a, const loose_float 
         bb += y * y;
         dd += (x - y) * (x - y);
     }
-    return m == KL_METRIC_L2 ? sqrt(dd) : m == KL_METRIC_DOT ? 0 - ab : aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
+    if (m == KL_METRIC_L2) {
+        return sqrt(dd);
+    }
+    if (m == KL_METRIC_DOT) {
+        return 0 - ab;
+    }
+    return aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
 }
 
 /* Returns true if a single-precision sum has not overflowed, and is not so small that its terms have lost precision. */

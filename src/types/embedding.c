@@ -52,9 +52,11 @@ static enum kl_rc parse(
     bool empty = skip_spaces(s.ptr + 1, s.ptr + s.len) == s.ptr + s.len - 1;
     count = empty ? 0 : count;
     if ((t.dim && count != t.dim) || count == 0 || count > DIMENSIONS_MAX) {
-        return t.dim ? kl_fail(
-                           err, KL_E_TYPE, "Embedding dimension mismatch: expected %u, got %zu", (unsigned)t.dim, count)
-                     : kl_fail(err, KL_E_TYPE, "an embedding has 1 to %d dimensions, not %zu", DIMENSIONS_MAX, count);
+        if (t.dim) {
+            return kl_fail(
+                err, KL_E_TYPE, "Embedding dimension mismatch: expected %u, got %zu", (unsigned)t.dim, count);
+        }
+        return kl_fail(err, KL_E_TYPE, "an embedding has 1 to %d dimensions, not %zu", DIMENSIONS_MAX, count);
     }
     float *out = kl_arena_alloc(arena, count * sizeof(float));
     if (!out) {

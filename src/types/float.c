@@ -189,7 +189,10 @@ static size_t layout(bool neg, const char *digits, int n, int exp, int plain_bel
 }
 
 static size_t special_text(double d, char *out) {
-    const char *word = isnan(d) ? "NaN" : d > 0 ? "Infinity" : "-Infinity";
+    const char *word = "NaN";
+    if (!isnan(d)) {
+        word = d > 0 ? "Infinity" : "-Infinity";
+    }
     size_t n = strlen(word);
     memcpy(out, word, n);
     return n;
@@ -351,7 +354,11 @@ float kl_types__read_float(struct kl_reader *r) {
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
     uint64_t bits;
     memcpy(&bits, &v->d, sizeof(bits));
-    v->type == KL_T_FLOAT ? kl_types__put_float((float)v->d, out) : kl_buf_be64(out, bits);
+    if (v->type == KL_T_FLOAT) {
+        kl_types__put_float((float)v->d, out);
+    } else {
+        kl_buf_be64(out, bits);
+    }
 }
 
 static enum kl_rc from_binary(

@@ -78,7 +78,11 @@ static void bigint_to_json(const struct kl_val *v, struct kl_buf *out) {
 /* Appends an integer constant. The minimum BIGINT needs a cast, because as a literal it would negate a number that is
  * out of range. */
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
-    v->i == INT64_MIN ? kl_types__cast_sql(v, "BIGINT", out) : to_text(v, out);
+    if (v->i == INT64_MIN) {
+        kl_types__cast_sql(v, "BIGINT", out);
+    } else {
+        to_text(v, out);
+    }
 }
 
 /* Casts a number to an integer type, with rounding and a range check. An explicit cast also accepts a boolean or a
@@ -113,17 +117,25 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
 }
 
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
-    v->type == KL_T_SMALLINT ? kl_buf_be16(out, (uint16_t)v->i)
-    : v->type == KL_T_INT    ? kl_buf_be32(out, (uint32_t)v->i)
-                             : kl_buf_be64(out, (uint64_t)v->i);
+    if (v->type == KL_T_SMALLINT) {
+        kl_buf_be16(out, (uint16_t)v->i);
+    } else if (v->type == KL_T_INT) {
+        kl_buf_be32(out, (uint32_t)v->i);
+    } else {
+        kl_buf_be64(out, (uint64_t)v->i);
+    }
 }
 
 static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena, (void)err;
-    *ret = kl_val_int(t.id, t.id == KL_T_SMALLINT ? (int16_t)kl_read_be16(r)
-                            : t.id == KL_T_INT    ? (int32_t)kl_read_be32(r)
-                                                  : (int64_t)kl_read_be64(r));
+    if (t.id == KL_T_SMALLINT) {
+        *ret = kl_val_int(t.id, (int16_t)kl_read_be16(r));
+    } else if (t.id == KL_T_INT) {
+        *ret = kl_val_int(t.id, (int32_t)kl_read_be32(r));
+    } else {
+        *ret = kl_val_int(t.id, (int64_t)kl_read_be64(r));
+    }
     return KL_OK;
 }
 

@@ -328,7 +328,10 @@ static int parse_words(struct cursor *c, struct kl_interval *ret) {
                 return SYNTAX;
             }
             skip_spaces(c);
-            return c->p < c->end ? SYNTAX : negate(ret) ? FINE : RANGE;
+            if (c->p < c->end) {
+                return SYNTAX;
+            }
+            return negate(ret) ? FINE : RANGE;
         }
         int rc = field(c, ret);
         if (rc != FINE) {

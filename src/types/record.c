@@ -33,9 +33,13 @@ void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {
 }
 
 static bool string_fits(enum kl_repr repr, struct kl_type t, struct kl_slice s) {
-    return repr == KL_REPR_UUID     ? s.len == 16
-           : repr == KL_REPR_FLOATS ? s.len == t.dim * sizeof(float)
-                                    : repr == KL_REPR_BYTES || kl_utf8_valid(s);
+    if (repr == KL_REPR_UUID) {
+        return s.len == 16;
+    }
+    if (repr == KL_REPR_FLOATS) {
+        return s.len == t.dim * sizeof(float);
+    }
+    return repr == KL_REPR_BYTES || kl_utf8_valid(s);
 }
 
 bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret) {

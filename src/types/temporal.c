@@ -13,9 +13,14 @@ static enum kl_rc parse(
 
 static void to_text(const struct kl_val *v, struct kl_buf *out) {
     char text[64];
-    size_t n = v->type == KL_T_DATE   ? kl_types__date_text((int32_t)v->i, text)
-               : v->type == KL_T_TIME ? kl_types__time_text(v->i, text)
-                                      : kl_types__timestamp_text(v->i, text);
+    size_t n;
+    if (v->type == KL_T_DATE) {
+        n = kl_types__date_text((int32_t)v->i, text);
+    } else if (v->type == KL_T_TIME) {
+        n = kl_types__time_text(v->i, text);
+    } else {
+        n = kl_types__timestamp_text(v->i, text);
+    }
     kl_buf_append(out, text, n);
     kl_buf_puts(out, v->type == KL_T_DATETIME ? "+00" : "");
 }
@@ -65,12 +70,19 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
 /* Returns the epoch of PostgreSQL's binary format (2000-01-01) in the type's unit, or 0 for TIME. */
 static int64_t binary_epoch(uint8_t id) {
     const int64_t days = 10957;
-    return id == KL_T_TIME ? 0 : id == KL_T_DATE ? days : days * KL_US_PER_DAY;
+    if (id == KL_T_TIME) {
+        return 0;
+    }
+    return id == KL_T_DATE ? days : days * KL_US_PER_DAY;
 }
 
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
-    v->type == KL_T_DATE ? kl_buf_be32(out, (uint32_t)(v->i - binary_epoch(v->type)))
-                         : kl_buf_be64(out, (uint64_t)(v->i - binary_epoch(v->type)));
+    int64_t since_epoch = v->i - binary_epoch(v->type);
+    if (v->type == KL_T_DATE) {
+        kl_buf_be32(out, (uint32_t)since_epoch);
+    } else {
+        kl_buf_be64(out, (uint64_t)since_epoch);
+    }
 }
 
 static enum kl_rc from_binary(

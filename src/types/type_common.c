@@ -60,7 +60,11 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
     if (a.id == KL_T_EMBEDDING && a.dim && b.dim && a.dim != b.dim) {
         return false;
     }
-    *ret = a.id == KL_T_DECIMAL ? common_decimal(a, b) : a.dim ? a : b;
+    if (a.id == KL_T_DECIMAL) {
+        *ret = common_decimal(a, b);
+    } else {
+        *ret = a.dim ? a : b;
+    }
     return true;
 }
 

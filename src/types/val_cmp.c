@@ -151,7 +151,12 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
 static uint64_t hash_bytes(const void *p, size_t n) { return kl_slice_hash(kl_slice(p, n)); }
 
 static uint64_t hash_double(double d) {
-    double one_form = isnan(d) ? (double)NAN : d == 0 ? 0.0 : d;
+    double one_form = d;
+    if (isnan(d)) {
+        one_form = (double)NAN;
+    } else if (d == 0) {
+        one_form = 0.0;
+    }
     return hash_bytes(&one_form, sizeof(one_form));
 }
 

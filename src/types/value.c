@@ -21,8 +21,10 @@
 
 enum kl_rc kl_val_parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    return text.len > UINT32_MAX ? kl_fail(err, KL_E_TOO_LARGE, "a value has at most 4 GiB")
-                                 : kl_type_ops(t.id)->parse(t, text, arena, ret, err);
+    if (text.len > UINT32_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a value has at most 4 GiB");
+    }
+    return kl_type_ops(t.id)->parse(t, text, arena, ret, err);
 }
 
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out) {

@@ -41,7 +41,13 @@ static size_t head_need(const struct kl_ws_parser *p) {
         return 2;
     }
     unsigned len = p->head[1] & 0x7F;
-    return 2 + (len == 126 ? 2 : len == 127 ? 8 : 0) + (p->from_server ? 0 : 4);
+    size_t size = p->from_server ? 2 : 2 + sizeof(p->mask);
+    if (len == 126) {
+        size += 2;
+    } else if (len == 127) {
+        size += 8;
+    }
+    return size;
 }
 
 static const char *check_opcode(const struct kl_ws_parser *p) {
@@ -144,12 +150,21 @@ static enum kl_ws_event feed_head(struct kl_ws_parser *p, struct kl_slice *in) {
 
 /* ---- UTF-8 validation ---- */
 
-/* Bytes at the end that begin a character and do not complete it; 0 also when they are wrong. */
+/* Returns the length of the multibyte UTF-8 sequence that starts with the byte `lead`. */
+static size_t sequence_length(uint8_t lead) {
+    if (lead >= 0xF0) {
+        return 4;
+    }
+    return lead >= 0xE0 ? 3 : 2;
+}
+
+/* Returns the number of trailing bytes that form an incomplete UTF-8 character. Returns 0 if there are none, or if no
+ * lead byte precedes them. */
 static size_t begun_character(struct kl_slice s) {
     for (size_t n = 1; n <= 3 && n <= s.len; n++) {
         uint8_t lead = (uint8_t)s.ptr[s.len - n];
         if (lead >= 0xC0) {
-            return n < (lead >= 0xF0 ? 4u : lead >= 0xE0 ? 3u : 2u) ? n : 0;
+            return n < sequence_length(lead) ? n : 0;
         }
     }
     return 0;
@@ -163,7 +178,7 @@ static bool can_be_completed(struct kl_slice begun) {
     memcpy(low, begun.ptr, begun.len);
     memcpy(high, begun.ptr, begun.len);
     uint8_t lead = (uint8_t)low[0];
-    size_t width = lead >= 0xF0 ? 4 : lead >= 0xE0 ? 3 : 2;
+    size_t width = sequence_length(lead);
     return kl_utf8_valid(kl_slice(low, width)) || kl_utf8_valid(kl_slice(high, width));
 }
 

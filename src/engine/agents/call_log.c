@@ -263,7 +263,9 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
         uncount_record(&l, l.tmp->len);
     } else if (rc == KL_E_NOT_FOUND && c.state == KL__CALL_BEGUN) {
         KL_TRY(kl__check_room(w->engine, err));
-        KL_TRY(l.bytes >= LOG_BYTES ? make_room(&l, err) : KL_OK);
+        if (l.bytes >= LOG_BYTES) {
+            KL_TRY(make_room(&l, err));
+        }
     } else {
         return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "The log of this user's calls was erased meanwhile") : rc;
     }

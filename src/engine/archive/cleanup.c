@@ -110,7 +110,10 @@ static enum kl_rc find_record(struct kl_engine *e, uint32_t table, struct kl_err
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct removal r = {e, kl__job_table(job), kl__job_stop(job)};
     enum kl_rc rc = find_record(e, r.table, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_UNCHANGED : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(rc);
     kl__vector_drop(e, r.table);
     KL_TRY(kl__each_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));

@@ -215,7 +215,12 @@ enum kl_rc kl__compact_partition(
     }
     size_t tier = rc == KL_OK ? newest_tier(list, n) : 0;
     for (size_t at = thorough ? 0 : n - tier; rc == KL_OK && at < n;) {
-        size_t run = thorough ? next_run(&p, home, list, n, at) : tier >= FAN_IN ? tier : 0;
+        size_t run = 0;
+        if (thorough) {
+            run = next_run(&p, home, list, n, at);
+        } else if (tier >= FAN_IN) {
+            run = tier;
+        }
         if (run > 0) {
             g.old = list + at;
             g.n_old = run;

@@ -331,7 +331,9 @@ static void list_partition(struct flushes *all, const struct kl_scope *scope) {
 
 static enum kl_rc is_due(const struct flushes *all, const struct kl_scope *scope, bool *ret, struct kl_err *err) {
     *ret = true;
-    KL_TRY(all->only_due ? kl__flush_due(all->m.engine, all->m.table, scope, ret, err) : KL_OK);
+    if (all->only_due) {
+        KL_TRY(kl__flush_due(all->m.engine, all->m.table, scope, ret, err));
+    }
     return *all->m.stop ? kl_fail(err, KL_E_CANCELLED, "the flush was stopped") : KL_OK;
 }
 

@@ -33,9 +33,13 @@ struct look {
 /* Returns the table's flush policy, or the configured default if it has none. */
 static struct policy find_policy(const struct kl_engine *e, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
-    return !kl_table_is_stored(t)                         ? (struct policy){0}
-           : o->flush_rows > 0 || o->flush_interval_s > 0 ? (struct policy){o->flush_rows, o->flush_interval_s}
-                                                          : (struct policy){e->o.flush_rows, e->o.flush_interval_s};
+    if (!kl_table_is_stored(t)) {
+        return (struct policy){0};
+    }
+    if (o->flush_rows > 0 || o->flush_interval_s > 0) {
+        return (struct policy){o->flush_rows, o->flush_interval_s};
+    }
+    return (struct policy){e->o.flush_rows, e->o.flush_interval_s};
 }
 
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out) {

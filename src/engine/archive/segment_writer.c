@@ -140,7 +140,9 @@ static enum kl_rc commit_file(
         m->segment.number = KL_MAX(m->segment.number, list[i].number + 1);
     }
     m->segment.path = kl_arena_printf(&m->arena, "%sbatch-%llu.parquet", folder, (unsigned long long)m->segment.number);
-    KL_TRY(m->segment.path != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (m->segment.path == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     kl__archive_claim(m->engine, m->segment.storage_id, m->segment.path, true);
     enum kl_rc rc = put_and_name(m, o, file, err);
     kl__archive_release(m->engine, m->segment.storage_id, m->segment.path);

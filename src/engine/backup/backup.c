@@ -101,9 +101,10 @@ static enum kl_rc write_namespaces(struct job *j, struct kl_backup_about *about,
         }
     }
     about->holds = names;
-    return about->n_holds > 0
-               ? KL_OK
-               : kl_fail(err, KL_E_NOT_FOUND, "Namespace '%.*s' does not exist any more", KL_FMT(j->subject.ns));
+    if (about->n_holds == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Namespace '%.*s' does not exist any more", KL_FMT(j->subject.ns));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc write_tables(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
@@ -145,8 +146,10 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));
-    return any || is_whole(j) ? KL_OK
-                              : kl_fail(err, KL_E_NOT_FOUND, "no user matches '%.*s'", KL_FMT(j->subject.users));
+    if (!any && !is_whole(j)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "no user matches '%.*s'", KL_FMT(j->subject.users));
+    }
+    return KL_OK;
 }
 
 /* Writes the agent tokens of the included users. The records contain only the hashes of the secrets. */
@@ -185,7 +188,9 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about
     KL_TRY(write_namespaces(j, about, err));
     KL_TRY(write_storages(j, err));
     about->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
-    KL_TRY(j->ids != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (j->ids == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     KL_TRY(write_tables(j, about, err));
     if (j->records_file != 0) {
         kl_buf_u8(&j->record, KL__BACKUP_USER_RECORDS);
@@ -217,8 +222,10 @@ static enum kl_rc publish_backup(struct job *j, const struct kl_backup_about *ab
         KL_TRY(kl_backup_finish(j->run.backup, about, err));
         return kl__backup_upload(j->run.engine, j->job, j->run.backup, j->subject.path, err);
     }
-    return kl__job_last_step(j->job) ? kl_backup_finish(j->run.backup, about, err)
-                                     : kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+    if (!kl__job_last_step(j->job)) {
+        return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+    }
+    return kl_backup_finish(j->run.backup, about, err);
 }
 
 #define AT_NODE_BYTES 16

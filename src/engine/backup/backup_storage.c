@@ -79,9 +79,10 @@ static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s
         return rc;
     }
     int n = snprintf(ret, KL_BACKUP_PATH_MAX, SCHEME "%s/%.*s", s->id, KL_FMT(path));
-    return n < KL_BACKUP_PATH_MAX
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup may have %d bytes", KL_BACKUP_PATH_MAX - 1);
+    if (n >= KL_BACKUP_PATH_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup may have %d bytes", KL_BACKUP_PATH_MAX - 1);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc place_in_folder(const struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,

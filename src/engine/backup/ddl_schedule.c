@@ -9,9 +9,11 @@
 
 static enum kl_rc count_one(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     (void)s;
-    return ++*(size_t *)ctx < KL_BACKUP_SCHEDULES_MAX
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "There may be %d backup schedules", KL_BACKUP_SCHEDULES_MAX);
+    size_t *count = ctx;
+    if (++*count >= KL_BACKUP_SCHEDULES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "There may be %d backup schedules", KL_BACKUP_SCHEDULES_MAX);
+    }
+    return KL_OK;
 }
 
 /* Stores a new schedule with the time of its first run. Runs on the metadata writer thread. */
@@ -120,7 +122,9 @@ void kl__backup_schedule_start(struct kl__run *r, struct kl__stmt *s) {
     }
     if (s->bound.plan->kind == KL_PLAN_CREATE_BACKUP_SCHEDULE) {
         kl__ddl_to_pool(d, create_in_pool);
+    } else if (s->bound.plan->kind == KL_PLAN_DROP_BACKUP_SCHEDULE) {
+        kl__ddl_to_writer(d, drop_schedule);
     } else {
-        kl__ddl_to_writer(d, s->bound.plan->kind == KL_PLAN_DROP_BACKUP_SCHEDULE ? drop_schedule : alter_schedule);
+        kl__ddl_to_writer(d, alter_schedule);
     }
 }

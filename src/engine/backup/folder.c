@@ -318,7 +318,10 @@ enum kl_rc kl_backup_remove_made(
     enum kl_rc rc = kl_backup_open(r, path, &b, err);
     bool goes = rc == KL_E_NOT_FOUND || (rc == KL_OK && b->about.job != NULL && kl_slice_eq_str(job, b->about.job));
     kl_backup_close(b);
-    return goes ? kl_backup_remove(r, path, err) : rc == KL_E_CORRUPT ? KL_OK : rc;
+    if (goes) {
+        return kl_backup_remove(r, path, err);
+    }
+    return rc == KL_E_CORRUPT ? KL_OK : rc;
 }
 
 const struct kl_backup_about *kl_backup_about(const struct kl_backup *b) { return &b->about; }

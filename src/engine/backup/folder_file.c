@@ -99,9 +99,10 @@ enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *
 
 /* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
 static enum kl_rc need_number(const struct kl_backup *b, uint32_t number, struct kl_err *err) {
-    return number > 0 && number <= b->n_files
-               ? KL_OK
-               : kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: its list has no file %u", b->path, number);
+    if (number == 0 || number > b->n_files) {
+        return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: its list has no file %u", b->path, number);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_backup_verify(struct kl_backup *b, uint32_t number, const _Atomic bool *stop, struct kl_err *err) {

@@ -70,9 +70,14 @@ enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl__log_place *
     struct kl__log_folder *f = kl_xcalloc(1, sizeof(*f));
     f->engine = e;
     f->until = until;
-    enum kl_rc rc = place->node != 0                        ? open_at_peer(f, place, err)
-                    : kl__backup_is_remote(place->location) ? open_in_storage(f, place->location, err)
-                                                            : open_here(f, place->rules, place->location, err);
+    enum kl_rc rc;
+    if (place->node != 0) {
+        rc = open_at_peer(f, place, err);
+    } else if (kl__backup_is_remote(place->location)) {
+        rc = open_in_storage(f, place->location, err);
+    } else {
+        rc = open_here(f, place->rules, place->location, err);
+    }
     if (rc != KL_OK) {
         kl__log_folder_close(f);
         return rc;
@@ -155,9 +160,13 @@ static enum kl_rc add_file(void *ctx, const struct kl_blob_item *item, struct kl
 
 static int by_position(const void *a, const void *b) {
     const struct kl__log_file *x = a, *y = b;
-    return x->first != y->first ? (x->first < y->first ? -1 : 1)
-           : x->next != y->next ? (x->next < y->next ? -1 : 1)
-                                : (x->until_us > y->until_us) - (x->until_us < y->until_us);
+    if (x->first != y->first) {
+        return x->first < y->first ? -1 : 1;
+    }
+    if (x->next != y->next) {
+        return x->next < y->next ? -1 : 1;
+    }
+    return (x->until_us > y->until_us) - (x->until_us < y->until_us);
 }
 
 enum kl_rc kl__log_files(
@@ -221,7 +230,11 @@ static enum kl_rc copy_content(struct kl__log_folder *f, const struct kl_file *f
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
     struct kl__open_storage *o;
     const struct kl__stored_file stored = {storage, path, file->size, file->checksum};
-    KL_TRY(back ? need_object(f, kept, err) : kl__replica_need(f->engine, &stored, &f->until, err));
+    if (back) {
+        KL_TRY(need_object(f, kept, err));
+    } else {
+        KL_TRY(kl__replica_need(f->engine, &stored, &f->until, err));
+    }
     KL_TRY(kl__archive_open(f->engine, storage, &o, err));
     const struct object here = {f->blob, kept}, there = {kl__archive_blob(o), path};
     enum kl_rc rc = copy_object(f, back ? &here : &there, back ? &there : &here, err);
@@ -271,7 +284,9 @@ static enum kl_rc take_records(const struct kl__log_file *file, uint64_t *at, st
         if (sum != XXH3_64bits(all->ptr, RECORD_HEAD + length) || next <= *at) {
             return kl_fail(err, KL_E_CORRUPT, "The log of the backup is damaged behind position %" PRIu64, *at);
         }
-        KL_TRY(next > file->from ? visit(ctx, entry, err) : KL_OK);
+        if (next > file->from) {
+            KL_TRY(visit(ctx, entry, err));
+        }
         *at = next;
         *all = kl_slice_from(*all, RECORD_HEAD + length + SUM_BYTES);
     }

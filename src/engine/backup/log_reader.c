@@ -167,11 +167,18 @@ static enum kl_rc keep_entry(
         r->read_us = KL_MAX(r->read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= l->engine->cluster != NULL && is_erasure(&op);
-            KL_TRY(ends_log(&op) ? kl_fail(err, KL_E_NOT_FOUND, "a backup was restored") : keep_file(l, r, &op, err));
+            if (ends_log(&op)) {
+                return kl_fail(err, KL_E_NOT_FOUND, "a backup was restored");
+            }
+            KL_TRY(keep_file(l, r, &op, err));
         }
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_E_END) {
+            return rc;
+        }
     }
-    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    if (rc != KL_E_END) {
+        return rc;
+    }
     kl__log_record(&r->records, next, bytes);
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
@@ -201,7 +208,10 @@ static enum kl_rc read_commit(struct look *l, struct reader *r, struct kl_buf *e
     while ((rc = kl_tail_op(r->tail, &op, err)) == KL_OK) {
         KL_TRY(kl_entry_add(&w, &op, err));
     }
-    KL_TRY(rc == KL_E_END ? kl_entry_end(&w, err) : rc);
+    if (rc != KL_E_END) {
+        return rc;
+    }
+    KL_TRY(kl_entry_end(&w, err));
     bool is_stores_own = entry->len <= 1;
     return is_stores_own ? KL_OK : keep_entry(l, r, kl_buf_view(entry), kl_tail_position(r->tail), err);
 }
@@ -296,8 +306,13 @@ static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backu
     }
     KL_TRY(kl__schedule_path(l->engine, l->rules, s, s->success_us, location, err));
     enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(l, r, location, err) : KL_OK;
-    KL_TRY(rc == KL_E_END ? KL_OK : rc);
-    rc = rc != KL_OK ? KL_E_NOT_FOUND : has_log(r) ? read_on(l, r, err) : KL_OK;
+    if (rc == KL_E_END) {
+        rc = KL_E_NOT_FOUND;
+    } else if (rc != KL_OK) {
+        return rc;
+    } else if (has_log(r)) {
+        rc = read_on(l, r, err);
+    }
     kl__log_folder_close(l->folder);
     l->folder = NULL;
     if (rc != KL_E_NOT_FOUND) {
@@ -317,7 +332,10 @@ static uint64_t first_needed(const struct look *l, const struct reader *r, const
         return UINT64_MAX;
     }
     bool waits = s->run_us != 0 || s->success_us == 0 || (r->failing_ns != 0 && !has_log(r));
-    return waits ? 0 : has_log(r) ? r->first : UINT64_MAX;
+    if (waits) {
+        return 0;
+    }
+    return has_log(r) ? r->first : UINT64_MAX;
 }
 
 /* Advances the log of one active schedule WITH LOG, and lowers p->retain_from to the position that it needs. Errors are
@@ -339,7 +357,11 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     }
     /* a running backup restarts the timer, so that its log gets the full UNREACHABLE_NS too */
     bool goes_on = r->failing_ns != 0 && s->run_us == 0;
-    r->failing_ns = rc == KL_OK ? 0 : goes_on ? r->failing_ns : kl_clock_mono_ns();
+    if (rc == KL_OK) {
+        r->failing_ns = 0;
+    } else if (!goes_on) {
+        r->failing_ns = kl_clock_mono_ns();
+    }
     if (rc != KL_OK && l->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
         (void)begin_anew(l, r, s, &why); /* if this fails, the next pass retries */
     }

@@ -136,9 +136,10 @@ static enum kl_rc answer_call(
     if (strcmp(name, "put") == 0) {
         return take_log_file(x, from, err);
     }
-    return strcmp(name, "remove") == 0
-               ? kl_backup_remove_made(&x->location.rules, x->path, kl_read_lstr(&x->question), err)
-               : kl_fail(err, KL_E_UNSUPPORTED, "this question about a backup is one of a newer KalamDB");
+    if (strcmp(name, "remove") == 0) {
+        return kl_backup_remove_made(&x->location.rules, x->path, kl_read_lstr(&x->question), err);
+    }
+    return kl_fail(err, KL_E_UNSUPPORTED, "this question about a backup is one of a newer KalamDB");
 }
 
 static enum kl_rc serve_question(

@@ -184,7 +184,9 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
         if (c->removed) {
             return KL_OK;
         }
-        KL_TRY(d.kind == KL__BACKUP_TOPIC ? export_topic(m->replay, &d, err) : KL_OK);
+        if (d.kind == KL__BACKUP_TOPIC) {
+            KL_TRY(export_topic(m->replay, &d, err));
+        }
     }
     KL_TRY(note_name(m->replay, &d, err));
     return m->visit(m->ctx, &d, err);
@@ -203,7 +205,11 @@ enum kl_rc kl__replay_definitions(
         for (size_t at = 0; (e = kl_map_next(&r->changes, &at)) != NULL;) {
             struct change *c = e->value;
             if (!c->done && !c->removed && (c->d.kind == KL__BACKUP_TOPIC) == topics) {
-                KL_TRY(topics ? export_topic(r, &c->d, err) : note_name(r, &c->d, err));
+                if (topics) {
+                    KL_TRY(export_topic(r, &c->d, err));
+                } else {
+                    KL_TRY(note_name(r, &c->d, err));
+                }
                 KL_TRY(visit(ctx, &c->d, err));
             }
         }
@@ -225,7 +231,9 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
     const struct walk *w = ctx;
     struct kl_entry e;
     struct kl_op op;
-    KL_TRY(*w->replay->run->stop ? kl_fail(err, KL_E_CANCELLED, "the restore was stopped") : KL_OK);
+    if (*w->replay->run->stop) {
+        return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    }
     KL_TRY(kl_entry_open(bytes, &e, err));
     enum kl_rc rc;
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
@@ -240,7 +248,9 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             KL_TRY(w->visit(w->replay, &e, &op, err));
         }
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_E_END) {
+            return rc;
+        }
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -301,7 +311,9 @@ static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
     for (size_t i = 0; i < r->n_due; i++) {
         enum kl_rc rc = kl__log_bring_file(r->folder, &r->files_due[i], err);
         r->lost += rc == KL_E_NOT_FOUND;
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
     }
     r->n_due = 0;
     kl_arena_reset(&r->due);
@@ -326,9 +338,14 @@ static bool turn(struct partition *p, const struct kl_op *op, struct kl_op *out)
         }
         return op->kind == KL_OP_PUT;
     case KL_CF_ROW:
-        return op->kind == KL_OP_PUT      ? seq > p->loaded
-               : op->kind == KL_OP_DELETE ? seq > p->moved
-                                          : op->value.len == 0 || seq_of(op->value) > p->moved + 1;
+        if (op->kind == KL_OP_PUT) {
+            return seq > p->loaded;
+        }
+        if (op->kind == KL_OP_DELETE) {
+            return seq > p->moved;
+        }
+        /* A range deletes either archived rows, in which case it is skipped, or all rows. */
+        return op->value.len == 0 || seq_of(op->value) > p->moved + 1;
     default:
         return true;
     }
@@ -357,13 +374,19 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     if (rc != KL_E_NOT_FOUND || f.is_new) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    KL_TRY(r->n_due == FILES_AT_ONCE ? commit_all(r, err) : KL_OK);
+    if (r->n_due == FILES_AT_ONCE) {
+        KL_TRY(commit_all(r, err));
+    }
     f.storage_id = kl_arena_dup(&r->due, f.storage_id);
-    KL_TRY(f.storage_id.ptr != NULL ? KL_OK : no_memory(err));
+    if (f.storage_id.ptr == NULL) {
+        return no_memory(err);
+    }
     KL_TRY(kl__restore_folder(r->run, x->table, scope, f.storage_id.ptr, &r->due, &folder, err));
     path = kl_arena_printf(
         &r->due, "%sfiles/%016llx-%016llx", folder, (unsigned long long)r->run->token, (unsigned long long)f.id);
-    KL_TRY(path != NULL ? KL_OK : no_memory(err));
+    if (path == NULL) {
+        return no_memory(err);
+    }
     f.path = kl_slice_str(path);
     struct kl_buf record = {0};
     kl_file_encode(&f, &record);

@@ -204,7 +204,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < j->topics.n; i++) {
         /* an existing topic keeps its messages and the offsets of its consumer groups */
         enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
-        KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_EXISTS) {
+            return rc;
+        }
     }
     for (size_t i = 0; i < j->queries.n; i++) {
         KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));

@@ -83,8 +83,10 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
     kl_buf_deinit(&cols);
     kl_buf_deinit(&vals);
     *ret = kl_slice_str(failed ? "" : text);
-    return failed ? kl_fail(err, KL_E_TOO_LARGE, "table %s has too many columns to restore its rows", t->qualified.ptr)
-                  : KL_OK;
+    if (failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "table %s has too many columns to restore its rows", t->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 /* Fails if the table lacks a column of the backup. A tenant that moves to another server would lose those values. */
@@ -202,7 +204,9 @@ static enum kl_rc run_write(struct replace *r, const struct kl_bound *b, struct 
 }
 
 static enum kl_rc insert_rows(struct replace *r, struct kl_err *err) {
-    KL_TRY(r->write.given->n > 0 ? run_write(r, &r->insert, err) : KL_OK);
+    if (r->write.given->n > 0) {
+        KL_TRY(run_write(r, &r->insert, err));
+    }
     r->rows += r->write.given->n;
     kl__rows_clear(r->write.given);
     return r->write.given->sink.begin(&r->write.given->sink, r->cols, r->n_cols, err);
@@ -306,7 +310,9 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     kl__workspace_leave(r->ws);
     kl__workspace_pause(r->ws);
     KL_TRY(rc);
-    KL_TRY(kl__job_last_step(r->run->job) ? KL_OK : kl_fail(err, KL_E_CANCELLED, "the restore was stopped"));
+    if (!kl__job_last_step(r->run->job)) {
+        return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    }
     KL_TRY(kl__workspace_prepare(r->ws, err));
     return commit(r, err);
 }

@@ -90,8 +90,10 @@ enum kl_rc kl__restore_out_below(
         out.value = kl_key_view(&to);
         fits = fits && kl_slice_cmp(out.key, out.value) <= 0;
     }
-    return fits ? kl__restore_out_add(o, scope->shard, &out, err)
-                : kl_fail(err, KL_E_CORRUPT, "The backup is damaged: it has an impossible key");
+    if (!fits) {
+        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: it has an impossible key");
+    }
+    return kl__restore_out_add(o, scope->shard, &out, err);
 }
 
 void kl__restore_out_seq(struct kl__restore_out *o, uint16_t shard, int64_t seq) {

@@ -153,7 +153,9 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
     KL_TRY(kl__restore_folder(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &folder, err));
     s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", folder, (unsigned long long)s.number,
         (unsigned long long)l->run->token, (unsigned long long)l->run->files++);
-    KL_TRY(s.path != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (s.path == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     l->files[l->n_files++] = (struct file){file, s.storage_id, s.path};
     kl_segment_encode(&s, &changed);
     enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")

@@ -190,7 +190,9 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < run->storages.n; i++) {
         const struct kl__restore_item *s = &run->storages.items[i];
         enum kl_rc rc = needs_storage(run, s->name) ? kl_cat_copy_storage(catalog, s->name, s->record, err) : KL_OK;
-        KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_EXISTS) {
+            return rc;
+        }
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;

@@ -73,11 +73,12 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
 
 /* Checks that the backup has the requested table, and that the table can have the requested rows. */
 static enum kl_rc check_found(const struct job *j, struct kl_err *err) {
+    if (j->run.n_tables == 0 && j->name.len > 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no table %.*s.%.*s", j->run.location, KL_FMT(j->ns),
+            KL_FMT(j->name));
+    }
     if (j->run.n_tables == 0) {
-        return j->name.len > 0
-                   ? kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no table %.*s.%.*s", j->run.location,
-                         KL_FMT(j->ns), KL_FMT(j->name))
-                   : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no USER table that there is", j->run.location);
+        return kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no USER table that there is", j->run.location);
     }
     const struct kl_table *t = j->run.tables[0].table;
     if (!kl_table_is_stored(t)) {
@@ -96,10 +97,11 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
     if (j->run.partitions > 0 || j->run.user.ptr == NULL) {
         return KL_OK;
     }
-    return kl__restore_erased_us(&j->run, j->run.user) > 0
-               ? kl_fail(err, KL_E_EXEC, "User '%.*s' was erased since the backup, and stays so", KL_FMT(j->run.user))
-               : kl_fail(err, KL_E_NOT_FOUND, "The backup has no rows of user '%.*s'%s%s", KL_FMT(j->run.user),
-                     j->name.len > 0 ? " in " : "", j->name.len > 0 ? j->run.tables[0].table->qualified.ptr : "");
+    if (kl__restore_erased_us(&j->run, j->run.user) > 0) {
+        return kl_fail(err, KL_E_EXEC, "User '%.*s' was erased since the backup, and stays so", KL_FMT(j->run.user));
+    }
+    return kl_fail(err, KL_E_NOT_FOUND, "The backup has no rows of user '%.*s'%s%s", KL_FMT(j->run.user),
+        j->name.len > 0 ? " in " : "", j->name.len > 0 ? j->run.tables[0].table->qualified.ptr : "");
 }
 
 /* ---- restoring as a new table ---- */
@@ -126,9 +128,11 @@ static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
     const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
     uint32_t version;
     j->is_closed = must_close(j);
-    return j->is_closed ? kl_cat_alter_table(c->engine->o.catalog, renamed ? j->into_ns : j->ns,
-                              renamed ? j->into_name : j->name, &disable, kl_clock_wall_us(), &version, err)
-                        : KL_OK;
+    if (!j->is_closed) {
+        return KL_OK;
+    }
+    struct kl_slice ns = renamed ? j->into_ns : j->ns, name = renamed ? j->into_name : j->name;
+    return kl_cat_alter_table(c->engine->o.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err);
 }
 
 static enum kl_rc put_beside(struct job *j, struct kl_err *err) {
@@ -170,12 +174,16 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     size_t n_related = 0;
     uint64_t n = 0;
     struct kl__in_place what = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
-    KL_TRY(related != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (related == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     for (size_t i = 0; i < j->run.n_tables; i++) {
         struct kl_table *t = j->run.tables[i].table;
         struct kl_slice part = j->name.len == 0 ? t->qualified : KL_SLICE_NONE;
         bool done = false;
-        KL_TRY(part.len > 0 ? kl__restore_was_done(&j->run, part, &done, err) : KL_OK);
+        if (part.len > 0) {
+            KL_TRY(kl__restore_was_done(&j->run, part, &done, err));
+        }
         if (!done && has_keys_now(j, t)) {
             related[n_related++] = t;
         } else if (!done) {
@@ -239,7 +247,11 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     run->tables[0].with_history = j->into_name.len == 0 && !is_in_place(j);
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
-    KL_TRY(is_in_place(j) ? put_in_place(j, err) : put_beside(j, err));
+    if (is_in_place(j)) {
+        KL_TRY(put_in_place(j, err));
+    } else {
+        KL_TRY(put_beside(j, err));
+    }
     return kl__restore_repeat_erasures(run, is_target, err);
 }
 

@@ -228,15 +228,21 @@ static enum kl_rc look_at_time(struct look *l, const struct kl_backup_schedule *
     KL_TRY(change_schedule(l->engine, &c, err));
     struct kl_backup_schedule begun = *s;
     begun.run_us = l->now_us;
-    return kl__schedule_path(l->engine, l->rules, &begun, l->now_us, path, err) == KL_OK
-               ? submit_run(l, &begun, path, err)
-               : KL_OK;
+    if (kl__schedule_path(l->engine, l->rules, &begun, l->now_us, path, err) != KL_OK) {
+        return KL_OK; /* the next poll reports the error */
+    }
+    return submit_run(l, &begun, path, err);
 }
 
 /* Advances one schedule, logs unexpected errors, and counts the schedule if it is failing. */
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct look *l = ctx;
-    enum kl_rc rc = s->run_us != 0 ? follow_run(l, s, err) : !s->paused ? look_at_time(l, s, err) : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (s->run_us != 0) {
+        rc = follow_run(l, s, err);
+    } else if (!s->paused) {
+        rc = look_at_time(l, s, err);
+    }
     /* housekeeping already reports a full disk */
     bool said = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL;
     if (!said && !l->engine->stopping) {

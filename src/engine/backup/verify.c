@@ -269,7 +269,9 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
         }
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_E_END) {
+            return rc;
+        }
     }
     v->commits++;
     return rc == KL_E_END ? KL_OK : rc;

@@ -5,7 +5,12 @@
 
 struct kl__cached_column *kl__cached_column_new(struct kl_table *t, int col, size_t chunk, size_t n) {
     struct kl__cached_column *c = kl_xmalloc(sizeof(*c));
-    struct kl_type type = col >= 0 ? t->cols[col].type : col == KL_COL_DELETED ? KL_TYPE(BOOLEAN) : KL_TYPE(BIGINT);
+    struct kl_type type = KL_TYPE(BIGINT);
+    if (col >= 0) {
+        type = t->cols[col].type;
+    } else if (col == KL_COL_DELETED) {
+        type = KL_TYPE(BOOLEAN);
+    }
     enum kl_cell_form form = kl_cell_form_of(type.id);
     *c = (struct kl__cached_column){.refs = 1,
         .table = t,

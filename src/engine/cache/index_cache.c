@@ -92,7 +92,10 @@ static inline bool is_before(const struct entry *a, const struct entry *b) {
     }
     size_t len = KL_MIN(a->key_len, b->key_len), known = sizeof(a->head);
     int order = len > known ? memcmp(a->key + known, b->key + known, len - known) : 0;
-    return order != 0 ? order < 0 : a->key_len != b->key_len ? a->key_len < b->key_len : a->seq < b->seq;
+    if (order != 0) {
+        return order < 0;
+    }
+    return a->key_len != b->key_len ? a->key_len < b->key_len : a->seq < b->seq;
 }
 
 static int compare_entries(const void *a, const void *b) { return is_before(a, b) ? -1 : a != b; }
@@ -187,9 +190,13 @@ size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range ran
     struct kl__cached_index *x = r->index;
     const struct entry from = last != NULL ? make_entry(last->key, last->seq + !backward) : make_entry(range.from, 0);
     pthread_rwlock_rdlock(&x->latch);
-    size_t n = !backward      ? read_forward(r, &from, range.to, most, ret)
-               : last != NULL ? read_backward(r, search(x, &from), range.from, most, ret)
-                              : read_backward(r, search_end(x, range.to), range.from, most, ret);
+    size_t n;
+    if (backward) {
+        struct position start = last != NULL ? search(x, &from) : search_end(x, range.to);
+        n = read_backward(r, start, range.from, most, ret);
+    } else {
+        n = read_forward(r, &from, range.to, most, ret);
+    }
     pthread_rwlock_unlock(&x->latch);
     return n;
 }
@@ -231,7 +238,12 @@ uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range 
  * B-tree index. */
 static struct columns columns_of(const struct kl_table *t, uint32_t id) {
     const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
-    struct columns c = {.n = id == 0 ? t->n_pk : ix != NULL && ix->method == KL_INDEX_BTREE ? ix->n_cols : 0};
+    struct columns c = {.n = 0};
+    if (id == 0) {
+        c.n = t->n_pk;
+    } else if (ix != NULL && ix->method == KL_INDEX_BTREE) {
+        c.n = ix->n_cols;
+    }
     for (size_t i = 0; i < c.n; i++) {
         c.at[i] = ix != NULL ? ix->cols[i] : t->pk[i];
     }
@@ -332,7 +344,11 @@ static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, st
     for (size_t i = 0; rc == KL_OK && i < k->cols.n; i++) {
         rc = kl_table_get(k->table, &view, k->cols.at[i], &k->values, &vals[i]);
     }
-    rc = rc == KL_OK ? (k->primary ? kl_pk_encode : kl_index_encode)(vals, k->cols.n, &key, NULL) : rc;
+    if (rc == KL_OK && k->primary) {
+        rc = kl_pk_encode(vals, k->cols.n, &key, NULL);
+    } else if (rc == KL_OK) {
+        rc = kl_index_encode(vals, k->cols.n, &key, NULL);
+    }
     kl_arena_rewind(&k->values, mark);
     *ret = make_entry(kl_buf_view(&key), seq);
     ret->row = row.ptr;

@@ -44,7 +44,9 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
 enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__writer *w = kl__writer_current();
     KL_ASSERT(w != NULL && w->index == 0);
-    KL_TRY(c->engine->follows ? kl__fail_not_leader(c->engine, err) : KL_OK);
+    if (c->engine->follows) {
+        return kl__fail_not_leader(c->engine, err);
+    }
     if (c->pause) {
         kl__writers_pause(w);
     }

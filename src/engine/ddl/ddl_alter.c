@@ -123,7 +123,9 @@ static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, str
     struct pass *p = ctx;
     struct kl_row_view v;
     struct kl_arena_mark mark = kl_arena_mark(&p->arena);
-    KL_TRY(p->n++ % CHECK_EVERY == 0 ? kl_until_check(&p->d->run->ctx.until, err) : KL_OK);
+    if (p->n++ % CHECK_EVERY == 0) {
+        KL_TRY(kl_until_check(&p->d->run->ctx.until, err));
+    }
     enum kl_rc rc = kl_table_open_row(p->t, bytes, seq, &v);
     if (rc == KL_OK) {
         rc = p->look(p, &v, err);
@@ -216,7 +218,9 @@ static enum kl_rc check_new_column(struct pass *p, struct kl_alter *a, struct kl
     if (needs_none(a) && d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked this */
         bool any = false;
         KL_TRY(kl__table_any_row(d->run->e, p->t, &any, err));
-        KL_TRY(any ? fail_not_empty(p, err) : KL_OK);
+        if (any) {
+            return fail_not_empty(p, err);
+        }
     }
     a->missing = kl_val_null(a->add.type.id);
     if (a->add.def.kind == KL_DEFAULT_NONE) {
@@ -248,9 +252,13 @@ static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
         const struct kl_declared *was = &p->t->cols[col].declared;
         bool shorter = a->type.id == KL_T_TEXT && a->declared.has_modifier &&
                        (!was->has_modifier || a->declared.modifier < was->modifier);
-        p->look = shorter || a->declared.enum_type != NULL || !same_type(p->t->cols[col].type, a->type) ? look_at_type
-                  : may_be_null && a->null == KL_ALTER_NULL_NO                                          ? look_at_null
-                                                                                                        : NULL;
+        if (shorter || a->declared.enum_type != NULL || !same_type(p->t->cols[col].type, a->type)) {
+            p->look = look_at_type;
+        } else if (may_be_null && a->null == KL_ALTER_NULL_NO) {
+            p->look = look_at_null;
+        } else {
+            p->look = NULL;
+        }
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
         KL_TRY(kl_sql_bind_check(p->t, a->check, p->d->run->x->arena, &e, err));
@@ -465,12 +473,16 @@ static enum kl_rc change_table(
         say_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }
-    KL_TRY(a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY ? kl__ddl_key_entries(d, t, err) : KL_OK);
-    KL_TRY(a->op == KL_ALTER_RENAME_TABLE ? kl__ddl_rename_in_views(d, t, a->new_name, err) : KL_OK);
-    KL_TRY(d->stmt->bound.plan->cascade && a->op == KL_ALTER_DROP ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
-    KL_TRY(a->op != KL_ALTER_POLICY && kl_table_is_shared(t)
-               ? kl__ddl_check_policies(d->catalog, &d->stmt->session, err)
-               : KL_OK);
+    if (a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY) {
+        KL_TRY(kl__ddl_key_entries(d, t, err));
+    } else if (a->op == KL_ALTER_RENAME_TABLE) {
+        KL_TRY(kl__ddl_rename_in_views(d, t, a->new_name, err));
+    } else if (a->op == KL_ALTER_DROP && d->stmt->bound.plan->cascade) {
+        KL_TRY(kl__ddl_drop_dependents(d, t, err));
+    }
+    if (a->op != KL_ALTER_POLICY && kl_table_is_shared(t)) {
+        KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    }
     const char *notice = d->stmt->bound.plan->notice;
     struct kl_buf what;
     kl_buf_init(&what, 1024);
@@ -532,12 +544,16 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     struct pass *p = d->ctx;
     size_t n;
     if (p->watching) {
-        KL_TRY(p->key.cat != NULL ? kl__ddl_key_check_end(d, &p->key, err) : KL_OK);
+        if (p->key.cat != NULL) {
+            KL_TRY(kl__ddl_key_check_end(d, &p->key, err));
+        }
         KL_TRY(look_at_new(p, &n, err));
     } else if (p->look != NULL && d->ws == NULL && t->type == KL_TABLE_STREAM) {
         KL_TRY(look_at_stream(p, err));
     }
-    KL_TRY(a.op == KL_ALTER_ADD ? check_new_column(p, &a, err) : KL_OK);
+    if (a.op == KL_ALTER_ADD) {
+        KL_TRY(check_new_column(p, &a, err));
+    }
     return change_table(d, t, &a, err);
 }
 
@@ -550,7 +566,12 @@ enum kl_rc kl__ddl_comment(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_alter *a = d->stmt->bound.plan->alter;
     KL_TRY(kl_cat_alter_table(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->e), &version, err));
-    const char *kind = a->column.len ? "column" : t->type == KL_TABLE_VIEW ? "view" : "table";
+    const char *kind = "table";
+    if (a->column.len > 0) {
+        kind = "column";
+    } else if (t->type == KL_TABLE_VIEW) {
+        kind = "view";
+    }
     kl__ddl_say(d, "Comment on %s %s%s%.*s %s", kind, t->qualified.ptr, a->column.len ? "." : "", KL_FMT(a->column),
         a->comment.len ? "set" : "removed");
     return kl__ddl_audit(d, a->column.len ? "COMMENT ON COLUMN" : "COMMENT");

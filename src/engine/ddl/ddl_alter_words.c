@@ -1,6 +1,22 @@
 /* Describes an ALTER TABLE operation for the result message and the audit log. May be used from any thread. */
 #include "engine/ddl/ddl_internal.h"
 
+/* Returns the SQL keyword for the object that a COMMENT statement applies to. */
+static const char *comment_target(const struct kl_table *t, const struct kl_alter *a) {
+    if (a->column.len > 0) {
+        return "COLUMN";
+    }
+    return t->type == KL_TABLE_VIEW ? "VIEW" : "TABLE";
+}
+
+/* Returns the first keyword of a policy statement. */
+static const char *policy_verb(const struct kl_alter *a) {
+    if (a->old_policy == NULL) {
+        return "CREATE";
+    }
+    return a->policy != NULL ? "ALTER" : "DROP";
+}
+
 void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a, struct kl_buf *out) {
     switch (a->op) {
     case KL_ALTER_ADD:
@@ -19,7 +35,11 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
     case KL_ALTER_TYPE:
         kl_buf_printf(out, "MODIFY COLUMN %.*s ", KL_FMT(a->column));
         kl_declared_text(&a->declared, a->type, out);
-        kl_buf_puts(out, a->null == KL_ALTER_NULL_YES ? " NULL" : a->null == KL_ALTER_NULL_NO ? " NOT NULL" : "");
+        if (a->null == KL_ALTER_NULL_YES) {
+            kl_buf_puts(out, " NULL");
+        } else if (a->null == KL_ALTER_NULL_NO) {
+            kl_buf_puts(out, " NOT NULL");
+        }
         return;
     case KL_ALTER_SET_NOT_NULL:
         kl_buf_printf(out, "ALTER COLUMN %.*s SET NOT NULL", KL_FMT(a->column));
@@ -58,18 +78,10 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         kl_buf_printf(out, "DROP CONSTRAINT %.*s", KL_FMT(a->column));
         return;
     case KL_ALTER_COMMENT:
-        kl_buf_printf(out, "COMMENT ON %s %s",
-            a->column.len              ? "COLUMN"
-            : t->type == KL_TABLE_VIEW ? "VIEW"
-                                       : "TABLE",
-            t->qualified.ptr);
+        kl_buf_printf(out, "COMMENT ON %s %s", comment_target(t, a), t->qualified.ptr);
         return;
     case KL_ALTER_POLICY:
-        kl_buf_printf(out, "%s POLICY \"%s\"",
-            a->old_policy == NULL ? "CREATE"
-            : a->policy != NULL   ? "ALTER"
-                                  : "DROP",
-            a->old_policy != NULL ? a->old_policy : a->policy->name);
+        kl_buf_printf(out, "%s POLICY \"%s\"", policy_verb(a), a->old_policy != NULL ? a->old_policy : a->policy->name);
         return;
     case KL_ALTER_OWNER:
         kl_buf_printf(out, "SET OWNER_COLUMN %.*s", KL_FMT(a->column.len > 0 ? a->column : KL_S("NULL")));

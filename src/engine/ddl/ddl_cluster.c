@@ -156,10 +156,14 @@ static size_t do_everywhere(struct kl_engine *e, const char *action, struct outc
     for (size_t i = 0; i < s.n_members; i++) {
         struct outcome *o = &ret[i];
         *o = (struct outcome){.node = s.members[i].node};
-        enum kl_rc rc = i == 0 ? do_here(e, action, o, &o->err)
-                        : strcmp(kl_cluster_status(&s, &s.members[i]), "offline") == 0
-                            ? kl_fail(&o->err, KL_E_IO, "node %u does not answer", o->node)
-                            : ask(e, action, o, &o->err);
+        enum kl_rc rc;
+        if (i == 0) {
+            rc = do_here(e, action, o, &o->err);
+        } else if (strcmp(kl_cluster_status(&s, &s.members[i]), "offline") == 0) {
+            rc = kl_fail(&o->err, KL_E_IO, "node %u does not answer", o->node);
+        } else {
+            rc = ask(e, action, o, &o->err);
+        }
         if (rc == KL_OK) {
             kl_err_clear(&o->err);
         }
@@ -187,7 +191,9 @@ static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err
         return fail_alone(err);
     }
     KL_TRY(kl__relay_await_copies(e, node, err));
-    KL_TRY(e->cluster != NULL ? kl_cluster_hand_over(e->cluster, node, &o.node, err) : KL_OK);
+    if (e->cluster != NULL) {
+        KL_TRY(kl_cluster_hand_over(e->cluster, node, &o.node, err));
+    }
     return answer_outcomes(d, &o, 1, err);
 }
 
@@ -219,7 +225,10 @@ static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
 static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_alone(err);
-    KL_TRY(rc == KL_E_DECLINED ? remove_self(e, err) : rc);
+    if (rc == KL_E_DECLINED) {
+        rc = remove_self(e, err);
+    }
+    KL_TRY(rc);
     return answer_outcomes(d, &(struct outcome){.node = node}, 1, err);
 }
 
@@ -229,7 +238,9 @@ static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     struct outcome list[SERVERS_MAX];
     do_everywhere(e, "snapshot", list);
-    KL_TRY(e->cluster != NULL ? kl_cluster_purge(e->cluster, upto, &list[0].upto, err) : KL_OK);
+    if (e->cluster != NULL) {
+        KL_TRY(kl_cluster_purge(e->cluster, upto, &list[0].upto, err));
+    }
     return answer_outcomes(d, list, 1, err);
 }
 
@@ -237,7 +248,10 @@ static enum kl_rc run_everywhere(struct kl__ddl *d, const struct kl_plan *p, str
     struct outcome list[SERVERS_MAX];
     kl_autofree char *action = kl_xprintf("%.*s", KL_FMT(p->name));
     size_t n = do_everywhere(d->run->e, action, list);
-    return (p->cluster->action == KL_CLUSTER_CLEAR ? answer_cleared : answer_outcomes)(d, list, n, err);
+    if (p->cluster->action == KL_CLUSTER_CLEAR) {
+        return answer_cleared(d, list, n, err);
+    }
+    return answer_outcomes(d, list, n, err);
 }
 
 /* Dispatches a CLUSTER statement by its action and returns the result. */

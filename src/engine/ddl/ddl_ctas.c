@@ -268,7 +268,11 @@ static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
         return kl_fail(err, KL_E_EXEC, "rows of a STREAM table are no part of a transaction");
     }
     KL_TRY(open_tables(d, p->query, err));
-    KL_TRY(p->with_data ? run_query(c, err) : kl__ddl_query_columns(d, err));
+    if (p->with_data) {
+        KL_TRY(run_query(c, err));
+    } else {
+        KL_TRY(kl__ddl_query_columns(d, err));
+    }
     kl__ddl_to_writer(d, kl__ddl_create_table);
     KL_TRY(d->rc);
     if (!d->change.changed || c->rows->n == 0) {

@@ -60,8 +60,11 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     for (size_t i = 0; e->ix != NULL && i < e->ix->n_cols; i++) {
         KL_TRY(kl_table_get(e->t, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
     }
-    KL_TRY(e->ix != NULL ? kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &sole, err)
-                         : primary_key(e, &view, &key, err));
+    if (e->ix != NULL) {
+        KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &sole, err));
+    } else {
+        KL_TRY(primary_key(e, &view, &key, err));
+    }
     kl_arena_reset(&w->scratch);
     KL_GROW(e->all, e->cap, e->n + 1);
     e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), sole};
@@ -119,7 +122,11 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     KL_TRY(kl__each_row(e->d->run->e, &at, add_row, e, err));
     struct kl_batch *b = kl__writer_shard(kl__writer_current(), scope->shard)->batch;
     for (size_t i = 0; i < e->n; i++) {
-        KL_TRY((e->ix != NULL ? put_entry : put_key)(e, b, &e->all[i], err));
+        if (e->ix != NULL) {
+            KL_TRY(put_entry(e, b, &e->all[i], err));
+        } else {
+            KL_TRY(put_key(e, b, &e->all[i], err));
+        }
     }
     return KL_OK;
 }
@@ -176,7 +183,9 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(d->ws != NULL ? fill_index(d, t->id, d->index_id, err) : KL_OK);
+    if (d->ws != NULL) {
+        KL_TRY(fill_index(d, t->id, d->index_id, err));
+    }
     const struct kl_index *ix = kl_table_index(kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id), d->index_id);
     kl__ddl_say(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");

@@ -148,9 +148,15 @@ void kl__ddl_job_start(struct kl__ddl *d) {
     const struct work *w = p->kind == KL_PLAN_FLUSH ? &flushing : &compacting;
     struct kl_err *err = d->run->err;
     kl_err_clear(err);
-    enum kl_rc rc = p->kind == KL_PLAN_KILL_JOB ? kill_job(d, err)
-                    : p->kind == KL_PLAN_EXPORT ? export_data(d, err)
-                    : p->table != NULL          ? of_table(d, w, err)
-                                                : of_namespace(d, w, err);
+    enum kl_rc rc;
+    if (p->kind == KL_PLAN_KILL_JOB) {
+        rc = kill_job(d, err);
+    } else if (p->kind == KL_PLAN_EXPORT) {
+        rc = export_data(d, err);
+    } else if (p->table != NULL) {
+        rc = of_table(d, w, err);
+    } else {
+        rc = of_namespace(d, w, err);
+    }
     kl__ddl_answer(d, rc);
 }

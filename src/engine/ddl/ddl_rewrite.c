@@ -61,7 +61,9 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     struct kl_bound update;
     as.session = &session;
     as.last_ids = NULL;
-    KL_TRY(session.user.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    if (session.user.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
+    }
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
     enum kl_rc rc = kl__workspace_open(x->d->ws, update.plan->table, session.user, err);
@@ -127,7 +129,9 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_NOT_NULL, .column = a->column}));
     KL_TRY(update(x, kl_arena_printf(arena, "\"" WAITING "\" = (%.*s), \"%s\" = NULL", KL_FMT(using), c->name), err));
     KL_TRY(alter(x, *a));
-    KL_TRY(c->nullable ? KL_OK : alter(x, (struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = a->column}));
+    if (!c->nullable) {
+        KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = a->column}));
+    }
     KL_TRY(update(x, kl_arena_printf(arena, "\"%s\" = \"" WAITING "\", \"" WAITING "\" = NULL", c->name), err));
     return alter(x, (struct kl_alter){.op = KL_ALTER_DROP, .column = waiting.name});
 }

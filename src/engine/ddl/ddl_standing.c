@@ -174,16 +174,23 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
         return kl_fail(&cmd->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(q->user));
     }
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key), &w->value, &cmd->err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     if (adds == (rc == KL_OK)) {
         c->is_skipped = adds ? plan->if_not_exists : plan->if_exists;
         kl__ddl_say(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns), KL_FMT(p->topic),
             adds ? "already exists" : "does not exist", c->is_skipped ? " (skipped)" : "");
-        return c->is_skipped ? KL_OK : kl_fail(&cmd->err, adds ? KL_E_EXISTS : KL_E_NOT_FOUND, "%s", c->ddl->message);
+        if (c->is_skipped) {
+            return KL_OK;
+        }
+        return kl_fail(&cmd->err, adds ? KL_E_EXISTS : KL_E_NOT_FOUND, "%s", c->ddl->message);
     }
     if (adds) {
         KL_TRY(kl__check_room(w->engine, &cmd->err));
-        KL_TRY(c->most > 0 ? check_number(c, s->batch, &cmd->err) : KL_OK);
+        if (c->most > 0) {
+            KL_TRY(check_number(c, s->batch, &cmd->err));
+        }
         kl__standing_definition_put(w->engine, s->batch, q);
     } else {
         kl_batch_del(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key));
@@ -244,7 +251,10 @@ static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_e
     const struct kl__worker *worker = kl_pool_thread_state();
     struct kl_engine *e = d->run->e;
     struct change *c;
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : new_change(d, &c, err));
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+    KL_TRY(new_change(d, &c, err));
     if (topic == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(p->ns), KL_FMT(p->topic));
     }

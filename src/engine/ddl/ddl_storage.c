@@ -49,8 +49,10 @@ static enum kl_rc convert_credentials(struct kl__ddl *d, struct kl_storage *s, b
         return KL_OK;
     }
     KL_TRY(find_secret(d->run->e, s, &secret, err));
-    return (encrypt ? kl_blob_seal : kl_blob_unseal)(
-        secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
+    if (encrypt) {
+        return kl_blob_seal(secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
+    }
+    return kl_blob_unseal(secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
 }
 
 /* ---- probing a storage ---- */
@@ -100,9 +102,11 @@ static enum kl_rc try_storage(
 static enum kl_rc must_work(struct kl__ddl *d, const struct kl_storage *s, struct kl_err *err) {
     struct kl_blob_probe p;
     KL_TRY(try_storage(d, s, &p, err));
-    return p.error[0] == '\0' ? KL_OK
-                              : kl_fail(err, KL_E_EXEC, "Storage connectivity check failed (latency %lld ms): %s",
-                                    (long long)p.latency_ms, p.error);
+    if (p.error[0] != '\0') {
+        return kl_fail(err, KL_E_EXEC, "Storage connectivity check failed (latency %lld ms): %s",
+            (long long)p.latency_ms, p.error);
+    }
+    return KL_OK;
 }
 
 /* ---- preparing CREATE and ALTER STORAGE ---- */
@@ -151,12 +155,15 @@ static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan
     bool space = plan->extended && p->space_known;
     bool all = files && p->readable && p->writable && p->listable && p->deletable,
          any = p->readable || p->writable || p->listable || p->deletable;
-    const struct kl_val vals[] = {kl_val_text(plan->name),
-        kl_val_text(kl_slice_str(all   ? "healthy"
-                                 : any ? "degraded"
-                                       : "unreachable")),
-        kl_val_bool(p->readable), kl_val_bool(p->writable), kl_val_bool(p->listable), kl_val_bool(p->deletable),
-        kl_val_i64(p->latency_ms), space ? kl_val_i64((int64_t)p->total_bytes) : kl_val_null(KL_T_BIGINT),
+    const char *status = "unreachable";
+    if (all) {
+        status = "healthy";
+    } else if (any) {
+        status = "degraded";
+    }
+    const struct kl_val vals[] = {kl_val_text(plan->name), kl_val_text(kl_slice_str(status)), kl_val_bool(p->readable),
+        kl_val_bool(p->writable), kl_val_bool(p->listable), kl_val_bool(p->deletable), kl_val_i64(p->latency_ms),
+        space ? kl_val_i64((int64_t)p->total_bytes) : kl_val_null(KL_T_BIGINT),
         space ? kl_val_i64((int64_t)p->used_bytes) : kl_val_null(KL_T_BIGINT),
         p->error[0] != '\0' ? kl_val_text(kl_slice_str(p->error)) : kl_val_null(KL_T_TEXT),
         kl_val_int(KL_T_TIMESTAMP, kl_clock_wall_us())};
@@ -347,7 +354,9 @@ static enum kl_rc drop_storage(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(must_be_unused(d->run->e, kl__writer_current()->cat, p->name, err));
-    KL_TRY(p->force ? KL_OK : must_be_empty(d->run->e, p->name, err));
+    if (!p->force) {
+        KL_TRY(must_be_empty(d->run->e, p->name, err));
+    }
     kl__storage_is_marked(d->change.batch, p->name, false);
     kl__ddl_say(d, "Storage '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");

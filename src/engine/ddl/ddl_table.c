@@ -50,9 +50,16 @@ static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, s
 
 enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    KL_TRY(p->only_empty ? check_is_empty(kl__writer_current()->cat, p->name, err) : KL_OK);
+    if (p->only_empty) {
+        KL_TRY(check_is_empty(kl__writer_current()->cat, p->name, err));
+    }
     KL_TRY(kl_cat_check_dead_letters(kl__writer_current()->cat, p->name, KL_SLICE_NONE, err));
-    enum kl_rc rc = (p->truncate ? kl_cat_empty_namespace : kl_cat_drop_namespace)(d->catalog, p->name, err);
+    enum kl_rc rc;
+    if (p->truncate) {
+        rc = kl_cat_empty_namespace(d->catalog, p->name, err);
+    } else {
+        rc = kl_cat_drop_namespace(d->catalog, p->name, err);
+    }
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
         kl__ddl_say(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
         return KL_E_UNCHANGED;
@@ -80,7 +87,11 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     }
     bool made = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
-    KL_TRY(temporary ? kl__ddl_temporary_room(d, def->ns, err) : kl__ddl_make_namespace(d, def->ns, &made, err));
+    if (temporary) {
+        KL_TRY(kl__ddl_temporary_room(d, def->ns, err));
+    } else {
+        KL_TRY(kl__ddl_make_namespace(d, def->ns, &made, err));
+    }
     enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->e), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_say(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
@@ -91,7 +102,9 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (!kl_role_is_admin(d->stmt->session.role) && def->type == KL_TABLE_SHARED) {
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
-    KL_TRY(p->drop_on_commit ? kl__open_drop_on_commit(d->run->open, id, err) : KL_OK);
+    if (p->drop_on_commit) {
+        KL_TRY(kl__open_drop_on_commit(d->run->open, id, err));
+    }
     char also[160] = "";
     if (made) {
         snprintf(also, sizeof(also), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));
@@ -141,12 +154,16 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         kl_err_hint(err, "DROP VIEW removes it");
         return KL_E_INVALID_SQL;
     }
-    KL_TRY(p->cascade ? KL_OK : check_unreferenced(d, t, err));
+    if (!p->cascade) {
+        KL_TRY(check_unreferenced(d, t, err));
+    }
     kl__cleanup_job_id(t->id, job);
     kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    KL_TRY(p->cascade ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
+    if (p->cascade) {
+        KL_TRY(kl__ddl_drop_dependents(d, t, err));
+    }
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, "");
 }

@@ -136,7 +136,11 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     /* never accept future changes, which cannot have been reviewed */
     int64_t until_us = KL_MIN(p->until_us, x->now_us);
     t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, until_us) : t->kept_us;
-    (plan->kind == KL_PLAN_DROP_TOKEN ? kl_agent_token_remove : kl_agent_token_put)(b, t);
+    if (plan->kind == KL_PLAN_DROP_TOKEN) {
+        kl_agent_token_remove(b, t);
+    } else {
+        kl_agent_token_put(b, t);
+    }
     return KL_OK;
 }
 
@@ -166,7 +170,12 @@ static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl
     bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
     x->now_us = kl__ddl_now_us(c->engine);
     KL_TRY(kl_agent_token_each(c->engine->o.tokens, s->batch, x->user, note_token, x, &c->err));
-    enum kl_rc rc = (creates ? create_token : change_token)(x, s->batch, &w->scratch, &c->err);
+    enum kl_rc rc;
+    if (creates) {
+        rc = create_token(x, s->batch, &w->scratch, &c->err);
+    } else {
+        rc = change_token(x, s->batch, &w->scratch, &c->err);
+    }
     if (rc == KL_OK) {
         audit_token(x, s->batch, &w->scratch);
     }
@@ -230,7 +239,9 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice target = s->bound.plan->token->user;
     struct kl_session owner = s->session;
     struct token_stmt *x = KL_ARENA_NEW(r->x->arena, struct token_stmt);
-    KL_TRY(x != NULL ? KL_OK : kl_fail(r->err, KL_E_NOMEM, "out of memory"));
+    if (x == NULL) {
+        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
+    }
     KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c rejects token statements from agents */
     if (owner.role < KL_ROLE_USER) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "Tokens belong to users: log in first");
@@ -245,7 +256,9 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     x->run = r;
     x->stmt = s;
     x->user = owner.user;
-    KL_TRY(s->bound.plan->kind == KL_PLAN_CREATE_TOKEN ? check_login(x) : KL_OK);
+    if (s->bound.plan->kind == KL_PLAN_CREATE_TOKEN) {
+        KL_TRY(check_login(x));
+    }
     x->cmd = (struct kl__cmd){
         .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = answer_token};
     return kl__cmd_post(&x->cmd);

@@ -21,7 +21,9 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(p->text.len > 0 ? kl__ddl_topic_query(d, id, err) : KL_OK);
+    if (p->text.len > 0) {
+        KL_TRY(kl__ddl_topic_query(d, id, err));
+    }
     kl__ddl_say(
         d, "Created topic '%.*s.%.*s' with %u partition(s)", KL_FMT(t->ns), KL_FMT(t->name), t->options.partitions);
     return kl__ddl_audit(d, "");

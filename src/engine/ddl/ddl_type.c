@@ -19,17 +19,20 @@ enum kl_rc kl__ddl_change_type(struct kl__ddl *d, struct kl_err *err) {
         /* the type may now be used by other tables, which the caller may not be allowed to alter */
         return KL_E_STALE_PLAN;
     }
-    KL_TRY(x->op == KL_ENUM_CREATE ? kl__ddl_make_namespace(d, x->ns, &made, err) : KL_OK);
+    if (x->op == KL_ENUM_CREATE) {
+        KL_TRY(kl__ddl_make_namespace(d, x->ns, &made, err));
+    }
     enum kl_rc rc = kl_cat_change_enum(d->catalog, x, kl__ddl_now_us(d->run->e), err);
     if ((rc == KL_E_NOT_FOUND && p->if_exists) || (rc == KL_E_EXISTS && p->if_not_exists)) {
         kl__ddl_say(d, "Type %.*s %s (skipped)", KL_FMT(p->name), p->if_exists ? "does not exist" : "has this label");
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(x->op != KL_ENUM_CREATE ? check_tables(d, err) : KL_OK);
-    kl__ddl_say(d, "Type %.*s %s successfully", KL_FMT(p->name),
-        x->op == KL_ENUM_CREATE ? "created"
-        : x->op == KL_ENUM_DROP ? "dropped"
-                                : "altered");
+    const char *verb = "created";
+    if (x->op != KL_ENUM_CREATE) {
+        KL_TRY(check_tables(d, err));
+        verb = x->op == KL_ENUM_DROP ? "dropped" : "altered";
+    }
+    kl__ddl_say(d, "Type %.*s %s successfully", KL_FMT(p->name), verb);
     return kl__ddl_audit(d, "");
 }

@@ -284,9 +284,14 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     }
     KL_TRY(rc);
     u->was_admin = kl__is_usable_admin(&old);
-    return plan->kind == KL_PLAN_ALTER_USER     ? alter_user(u, &old, s, &u->cmd.err)
-           : plan->kind == KL_PLAN_RESTORE_USER ? restore_user(u, &old, s, &u->cmd.err)
-                                                : drop_user(u, &old, s, &u->cmd.err);
+    switch (plan->kind) {
+    case KL_PLAN_ALTER_USER:
+        return alter_user(u, &old, s, &u->cmd.err);
+    case KL_PLAN_RESTORE_USER:
+        return restore_user(u, &old, s, &u->cmd.err);
+    default:
+        return drop_user(u, &old, s, &u->cmd.err);
+    }
 }
 
 /* Returns a description of the changed attributes for the audit log. It never contains the password. */
@@ -309,7 +314,9 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     if (p->set_acts_for) {
         kl_buf_printf(&text, ", for %.*s", KL_FMT(p->acts_for));
     }
-    kl_buf_puts(&text, !p->set_create_role ? "" : p->create_role ? ", createrole" : ", nocreaterole");
+    if (p->set_create_role) {
+        kl_buf_puts(&text, p->create_role ? ", createrole" : ", nocreaterole");
+    }
     struct kl_slice words = text.len > 0 ? kl_arena_dup(arena, kl_slice_from(kl_buf_view(&text), 2)) : KL_SLICE_NONE;
     kl_buf_deinit(&text);
     return words;

@@ -237,7 +237,9 @@ enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_INVALID_SQL;
     }
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    KL_TRY(p->cascade ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
+    if (p->cascade) {
+        KL_TRY(kl__ddl_drop_dependents(d, t, err));
+    }
     kl__ddl_say(d, "View %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

@@ -123,7 +123,10 @@ static enum kl_rc is_live(struct build *b, struct kl__writer *w, struct kl__shar
         return kl_batch_get(s->batch, KL_CF_ROW, kl_key_view(&row), &w->old, &b->err);
     }
     enum kl_rc rc = kl__cold_is_dead(&p, seq, &b->err);
-    return rc == KL_OK ? KL_E_NOT_FOUND : rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    if (rc == KL_OK) {
+        return KL_E_NOT_FOUND;
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Writes one index entry if its row still exists. Fails if the entry is unique and its key belongs to another row. */
@@ -234,9 +237,10 @@ static enum kl_rc refresh_table(struct build *b) {
         b->ix = ix;
     }
     kl_cat_release(cat);
-    return ix != NULL
-               ? KL_OK
-               : kl_fail(&b->err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
+    if (ix == NULL) {
+        return kl_fail(&b->err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {

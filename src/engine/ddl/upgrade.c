@@ -61,7 +61,9 @@ static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
     struct kl_cluster_state s;
     struct kl_buf why = {0};
     enum kl_rc rc = KL_OK;
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
     kl_cluster_state(e->cluster, &s);
     name_obstacles(&s, &why);
     if (why.len > 0) {

@@ -209,7 +209,10 @@ static enum kl_rc sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret) 
     struct kl_eval ev = d->ev;
     ev.row = row;
     KL_TRY(kl__dml_check_stop(d, i));
-    KL_TRY(row != NULL ? kl__dml_get_row(d, seq, &bytes) : kl_fail(d->err, KL_E_NOMEM, "out of memory"));
+    if (row == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl__dml_get_row(d, seq, &bytes));
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
     return kl_guard_test(d->cmd->bound->plan->write->file_guard, &ev, ret, d->err);
 }
@@ -280,7 +283,9 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_guard, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
     KL_TRY(kl__dml_remove_version(d, old_seq));
-    KL_TRY(d->t->n_pk > 0 ? kl__dml_key(d, vals, &k) : KL_OK);
+    if (d->t->n_pk > 0) {
+        KL_TRY(kl__dml_key(d, vals, &k));
+    }
     KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
     KL_TRY(kl__dml_tell(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));

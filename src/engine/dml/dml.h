@@ -27,7 +27,7 @@ struct kl__refusals {
     /* maximum number of rows to skip; the next invalid row ends the statement, but earlier rows are kept */
     size_t most;
     size_t n, cap;
-    struct {
+    struct kl__rejected_row {
         size_t row; /* zero-based index among the input rows */
         char *why;
     } * all;

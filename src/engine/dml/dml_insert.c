@@ -191,7 +191,9 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, 0, 0));
     seq = in->vals[d->t->n_cols].i;
     KL_TRY(kl__index_row_added(d, in->vals, seq));
-    KL_TRY(d->keys != NULL ? kl__keys_row(d, NULL, in->vals) : KL_OK);
+    if (d->keys != NULL) {
+        KL_TRY(kl__keys_row(d, NULL, in->vals));
+    }
     KL_TRY(kl__dml_tell(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
@@ -320,7 +322,11 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }
     d->max_key = max_key_of(d, n);
-    KL_TRY(d->cmd->given != NULL ? insert_given(&in) : insert_values(&in));
+    if (d->cmd->given != NULL) {
+        KL_TRY(insert_given(&in));
+    } else {
+        KL_TRY(insert_values(&in));
+    }
     rows.n = in.n_stream;
     return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->w, &rows, d->err) : KL_OK;
 }

@@ -65,9 +65,14 @@ static enum kl_rc write_guarded(struct kl__dml *d) {
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
     d->guarding = &g;
-    bool one = d->cmd->given != NULL       ? d->cmd->given->n <= 1
-               : p->kind == KL_PLAN_INSERT ? b->n_rows == 1
-                                           : p->access.pk != NULL;
+    bool one;
+    if (d->cmd->given != NULL) {
+        one = d->cmd->given->n <= 1;
+    } else if (p->kind == KL_PLAN_INSERT) {
+        one = b->n_rows == 1;
+    } else {
+        one = p->access.pk != NULL;
+    }
     enum kl_rc rc = p->write->update_guard != NULL && !one ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
     kl_guarding_deinit(&g);
@@ -86,9 +91,13 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     bool gone = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
                 kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
-    KL_TRY(gone ? kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user)) : KL_OK);
+    if (gone) {
+        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user));
+    }
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
-    KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);
+    if (adds) {
+        KL_TRY(kl__check_room(w->engine, err));
+    }
     size_t n_given = x->given != NULL ? x->given->n : x->bound->n_rows;
     KL_TRY(kl__dml_check_length(w, t, n_given, bytes_of_values(x->bound)));
     if (kl_table_is_stored(t)) {
@@ -98,7 +107,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     /* STREAM rows cannot be rolled back, so they are counted in advance. Other rows are counted after their
      * cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;
-    KL_TRY(t->type == KL_TABLE_STREAM ? kl__allowance_reserve(allowance, n_given, err) : KL_OK);
+    if (t->type == KL_TABLE_STREAM) {
+        KL_TRY(kl__allowance_reserve(allowance, n_given, err));
+    }
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();
     struct kl_expr_set *sets = NULL;

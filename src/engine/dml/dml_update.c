@@ -206,7 +206,10 @@ static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {
 
 static int by_seq(const void *a, const void *b) {
     const struct kl_val *const *x = a, *const *y = b;
-    return (*x)->i < (*y)->i ? -1 : (*x)->i > (*y)->i ? 1 : *x < *y ? -1 : *x > *y; /* equal: as delivered */
+    if ((*x)->i != (*y)->i) {
+        return (*x)->i < (*y)->i ? -1 : 1;
+    }
+    return *x < *y ? -1 : *x > *y; /* rows with the same _seq keep the query's order */
 }
 
 static int find_seq(const void *seq, const void *row) {
@@ -263,8 +266,11 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     bool changed;
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
     memcpy(vals, row, (d->t->n_cols + 1) * sizeof(*vals));
-    KL_TRY(x->given != NULL ? kl_sql_update_given(d->cmd->bound, x->given + 1, &d->ev, vals, &changed, d->err)
-                            : kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
+    if (x->given != NULL) {
+        KL_TRY(kl_sql_update_given(d->cmd->bound, x->given + 1, &d->ev, vals, &changed, d->err));
+    } else {
+        KL_TRY(kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
+    }
     if (changed) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
@@ -307,7 +313,9 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
     if (d->t->n_pk > 0) {
         KL_TRY(kl__dml_drop_key(d, row));
     }
-    KL_TRY(d->keys != NULL ? kl__keys_row(d, row, NULL) : KL_OK);
+    if (d->keys != NULL) {
+        KL_TRY(kl__keys_row(d, row, NULL));
+    }
     return kl__index_row_removed(d, row, x->seq);
 }
 
@@ -327,7 +335,9 @@ static enum kl_rc make_tombstone(struct kl__dml *d, const struct match *x, struc
 static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl_val *row) {
     int64_t seq = kl__writer_seq(d->w, d->shard);
     KL_TRY(make_tombstone(d, x, row, seq));
-    KL_TRY(d->t->type != KL_TABLE_STREAM ? delete_stored(d, x, row, seq) : KL_OK);
+    if (d->t->type != KL_TABLE_STREAM) {
+        KL_TRY(delete_stored(d, x, row, seq));
+    }
     d->cmd->affected++;
     return kl__dml_tell(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
 }
@@ -391,13 +401,21 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     }
     size_t i = 0;
     bool in_stream = d->t->type == KL_TABLE_STREAM, unheard = in_stream && !is_heard(d);
-    KL_TRY(in_stream ? kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err) : KL_OK);
-    KL_TRY(plan->kind == KL_PLAN_DELETE ? return_deleted(d, &m, row) : KL_OK);
+    if (in_stream) {
+        KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
+    }
+    if (plan->kind == KL_PLAN_DELETE) {
+        KL_TRY(return_deleted(d, &m, row));
+    }
     d->cmd->affected += unheard ? m.n : 0;
     for (const struct match *x = unheard ? NULL : m.first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, i++));
-        KL_TRY(plan->kind == KL_PLAN_UPDATE ? update_one(d, x, row, vals) : delete_one(d, x, row));
+        if (plan->kind == KL_PLAN_UPDATE) {
+            KL_TRY(update_one(d, x, row, vals));
+        } else {
+            KL_TRY(delete_one(d, x, row));
+        }
         kl_arena_rewind(&d->w->scratch, mark);
     }
     for (const struct match *x = in_stream ? m.first : NULL; x != NULL; x = x->next) {

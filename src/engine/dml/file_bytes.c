@@ -34,7 +34,9 @@ static enum kl_rc count_uploaded(
     struct kl__shard *s, const struct kl_key *k, uint64_t size, int sign, struct kl_err *err) {
     uint64_t sum;
     enum kl_rc rc = read_sum(s, k, &sum, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     sum = changed(sum, size, sign);
     if (sum > 0) {
         put_sum(s, k, sum);
@@ -97,7 +99,10 @@ static enum kl_rc bytes_in(struct kl__shard *s, const struct kl_scope *scope, ui
     struct kl_key k;
     kl_file_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, ret, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? make_sums(s, scope, table, err) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = make_sums(s, scope, table, err);
+    }
+    KL_TRY(rc);
     if (scope->kind == KL_SCOPE_SHARED) {
         kl_file_key_uploaded(&k, scope, table, user);
     }
@@ -113,7 +118,9 @@ enum kl_rc kl__files_bytes(
         if (kl__files_may_count(t)) {
             const struct kl_scope scope = kl_table_scope(t, user, w->engine->user_shards);
             uint64_t bytes = 0;
-            KL_TRY(scope.shard == s->id ? bytes_in(s, &scope, t->id, user, &bytes, err) : KL_OK);
+            if (scope.shard == s->id) {
+                KL_TRY(bytes_in(s, &scope, t->id, user, &bytes, err));
+            }
             *ret += bytes;
         }
     }

@@ -67,7 +67,9 @@ static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(next_use(d, f->id, &use));
         enum kl_rc rc = sees(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc); /* the entry of a dropped column outlives its row */
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* the use entry of a dropped column can outlive its row */
+            return rc;
+        }
         kl_arena_rewind(&d->w->scratch, mark);
     }
     return KL_OK;
@@ -141,7 +143,9 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
 static enum kl_rc settle(struct kl__dml *d, struct kl_file *f) {
     struct kl_key k;
     struct kl_buf record;
-    KL_TRY(f->uploader.len == 0 ? share_content(d, f) : KL_OK);
+    if (f->uploader.len == 0) {
+        KL_TRY(share_content(d, f));
+    }
     f->is_new = false;
     kl_buf_init(&record, RECORD_BYTES);
     kl_file_encode(f, &record);

@@ -41,7 +41,13 @@ static bool encode_path(const struct path *p, const struct kl_scope *scope, cons
             return false;
         }
     }
-    if ((p->index != NULL ? kl_index_encode : kl_pk_encode)(cast, p->n, &bytes, NULL) != KL_OK || bytes.failed) {
+    enum kl_rc rc;
+    if (p->index != NULL) {
+        rc = kl_index_encode(cast, p->n, &bytes, NULL);
+    } else {
+        rc = kl_pk_encode(cast, p->n, &bytes, NULL);
+    }
+    if (rc != KL_OK || bytes.failed) {
         return false;
     }
     if (p->index != NULL) {
@@ -265,7 +271,9 @@ static enum kl_rc visit_rows(
                 c->one_each ? kl_map_del(wanted, kl_buf_view(&d->w->idx)) : kl_map_get(wanted, kl_buf_view(&d->w->idx));
         }
         kl_arena_rewind(&d->w->scratch, mark);
-        KL_TRY(value != NULL ? c->visit(c->ctx, value, row[c->reference->key->n_cols].i) : KL_OK);
+        if (value != NULL) {
+            KL_TRY(c->visit(c->ctx, value, row[c->reference->key->n_cols].i));
+        }
     }
     return KL_OK;
 }

@@ -66,7 +66,11 @@ static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
 
 static enum kl_rc fail_broken(
     const struct kl_reference *r, const struct kl__key_value *v, bool hidden, struct kl_err *err) {
-    return (v->of_child ? kl__fail_no_parent : kl__fail_has_children)(r, hidden ? NULL : v->vals, err);
+    const struct kl_val *vals = hidden ? NULL : v->vals;
+    if (v->of_child) {
+        return kl__fail_no_parent(r, vals, err);
+    }
+    return kl__fail_has_children(r, vals, err);
 }
 
 static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
@@ -84,7 +88,10 @@ static enum kl_rc find_link(
         }
     }
     struct link *l = *ret = KL_ARENA_NEW(&k->arena, struct link);
-    KL_TRY(l != NULL ? kl_cat_reference(d->w->cat, child, key, &l->r, d->err) : no_room(d));
+    if (l == NULL) {
+        return no_room(d);
+    }
+    KL_TRY(kl_cat_reference(d->w->cat, child, key, &l->r, d->err));
     *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
     k->last_link = l;
     return KL_OK;
@@ -104,7 +111,9 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
     }
     struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
     struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, table->n_foreign_keys + n + 1);
-    KL_TRY(t != NULL && all != NULL ? KL_OK : no_room(d));
+    if (t == NULL || all == NULL) {
+        return no_room(d);
+    }
     *t = (struct table_links){k->tables, table, all, all + table->n_foreign_keys, 0};
     for (size_t i = 0; i < table->n_foreign_keys; i++) {
         KL_TRY(find_link(d, table, &table->foreign_keys[i], &t->parents[i]));
@@ -130,13 +139,18 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, c
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
     bool possible = kl__parent_entry(r, &d->scope, vals, &d->w->scratch, &entry);
     kl_arena_rewind(&d->w->scratch, mark);
-    KL_TRY(possible ? kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err) : KL_E_NOT_FOUND);
+    if (!possible) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
     return relate(d, r->parent, &entry);
 }
 
 static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
     c.rows = &d->keys->rows;
-    KL_TRY(c.values != NULL ? relate(d, c.reference->child, NULL) : KL_OK);
+    if (c.values != NULL) {
+        KL_TRY(relate(d, c.reference->child, NULL));
+    }
     return kl__each_child(d, &c);
 }
 
@@ -155,7 +169,9 @@ static bool key_changes(
 static enum kl_rc note_value(struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
     struct kl_arena *arena = &d->keys->arena;
     struct kl__key_value *v = KL_ARENA_NEW(arena, struct kl__key_value);
-    KL_TRY(v != NULL ? KL_OK : no_room(d));
+    if (v == NULL) {
+        return no_room(d);
+    }
     v->of_child = value.of_child;
     v->vals = copy_values(arena, value.vals, l->r.key->n_cols);
     v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->r.key->n_cols) : NULL;
@@ -213,15 +229,21 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     if (d->t->n_foreign_keys == 0 && old_vals == NULL) {
         return KL_OK;
     }
-    KL_TRY(d->w->cat_is_ahead ? KL_E_STALE_PLAN : find_links(d, d->t, &t));
+    if (d->w->cat_is_ahead) {
+        return KL_E_STALE_PLAN;
+    }
+    KL_TRY(find_links(d, d->t, &t));
     for (size_t i = 0; vals != NULL && i < d->t->n_foreign_keys; i++) {
         struct link *l = t->parents[i];
-        KL_TRY(old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals) ? child_written(d, l, vals) : KL_OK);
+        if (old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals)) {
+            KL_TRY(child_written(d, l, vals));
+        }
     }
     for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
         struct link *l = t->children[i];
-        bool lost = vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals);
-        KL_TRY(lost ? parent_lost(d, l, old_vals, vals) : KL_OK);
+        if (vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals)) {
+            KL_TRY(parent_lost(d, l, old_vals, vals));
+        }
     }
     return KL_OK;
 }
@@ -270,7 +292,9 @@ struct acting {
 static enum kl_rc note_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
     struct acting *a = ctx;
     struct child_row *row = KL_ARENA_NEW(&a->d->keys->arena, struct child_row);
-    KL_TRY(row != NULL ? KL_OK : no_room(a->d));
+    if (row == NULL) {
+        return no_room(a->d);
+    }
     *row = (struct child_row){.value = value, .seq = seq};
     *a->end = row;
     a->end = &row->next;
@@ -283,14 +307,18 @@ static enum kl_rc bind_expressions(struct acting *a) {
     struct kl_arena *arena = &a->d->keys->arena;
     struct kl_expr *e = NULL;
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
-    KL_TRY(a->checks.checks != NULL ? KL_OK : no_room(a->d));
+    if (a->checks.checks == NULL) {
+        return no_room(a->d);
+    }
     for (size_t i = 0; i < t->n_checks; i++) {
         KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->d->err));
         a->checks.checks[a->checks.n_checks++] = e;
     }
     for (size_t i = 0; i < a->r->key->n_cols; i++) {
         const struct kl_column *c = &t->cols[a->r->cols[i]];
-        KL_TRY(c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, arena, &e, a->d->err) : KL_OK);
+        if (c->def.kind == KL_DEFAULT_EXPR) {
+            KL_TRY(kl_sql_bind_default(c, arena, &e, a->d->err));
+        }
         a->defaults[i] = e;
     }
     a->is_bound = true;
@@ -306,7 +334,9 @@ static enum kl_rc set_columns(
         const struct kl_column *c = &d->t->cols[a->r->cols[i]];
         struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
         bool changed = false;
-        KL_TRY(action == KL_KEY_SET_DEFAULT ? kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err) : KL_OK);
+        if (action == KL_KEY_SET_DEFAULT) {
+            KL_TRY(kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err));
+        }
         KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->r->cols[i]], &changed, d->err));
         if (changed && c->pk_pos != 0) {
             return kl_fail(d->err, KL_E_EXEC, "foreign key \"%s\" cannot modify primary key column '%s' of table %s",
@@ -328,11 +358,15 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(
         rc != KL_E_NOT_FOUND ? rc : kl_fail(d->err, KL_E_CORRUPT, "an entry of table %s points nowhere", d->t->name));
     bytes = kl_arena_dup(&d->w->scratch, bytes);
-    KL_TRY(row != NULL && bytes.ptr != NULL ? KL_OK : no_room(d));
+    if (row == NULL || bytes.ptr == NULL) {
+        return no_room(d);
+    }
     if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->erases)) {
         return kl__dml_delete(d, bytes, x->seq, row);
     }
-    KL_TRY(a->is_bound ? KL_OK : bind_expressions(a));
+    if (!a->is_bound) {
+        KL_TRY(bind_expressions(a));
+    }
     KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
@@ -383,8 +417,16 @@ static enum kl_rc act_on_lost(struct kl__dml *d, struct link *l) {
         enum kl_key_action action = action_of(d, &l->r, v);
         next = v->next;
         /* The default may be the removed value itself, so that value must still be checked. */
-        KL_TRY(action == KL_KEY_SET_DEFAULT ? note_value(d, l, *v, &l->unchecked) : KL_OK);
-        append(action == KL_KEY_NO_ACTION ? &l->unchecked : action == KL_KEY_RESTRICT ? &l->restricts : &acted, v);
+        if (action == KL_KEY_SET_DEFAULT) {
+            KL_TRY(note_value(d, l, *v, &l->unchecked));
+        }
+        if (action == KL_KEY_NO_ACTION) {
+            append(&l->unchecked, v);
+        } else if (action == KL_KEY_RESTRICT) {
+            append(&l->restricts, v);
+        } else {
+            append(&acted, v);
+        }
     }
     return write_children(d, &l->r, acted.first);
 }
@@ -420,12 +462,16 @@ static enum kl_rc empty_children(struct kl__dml *d) {
 
 static enum kl_rc run_actions(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
-    KL_TRY(p != NULL && p->truncate && p->cascade ? empty_children(d) : KL_OK);
+    if (p != NULL && p->truncate && p->cascade) {
+        KL_TRY(empty_children(d));
+    }
     for (bool more = true; more;) {
         more = false;
         for (struct link *l = d->keys->links; l != NULL; l = l->next) {
-            more |= l->lost.first != NULL;
-            KL_TRY(l->lost.first != NULL ? act_on_lost(d, l) : KL_OK);
+            if (l->lost.first != NULL) {
+                more = true;
+                KL_TRY(act_on_lost(d, l));
+            }
         }
     }
     return KL_OK;
@@ -443,9 +489,13 @@ struct checking {
  * transaction can store deferred checks. */
 static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     struct kl__writer *w = d->w;
-    KL_TRY(w->kind == KL__PRIVATE ? KL_OK : KL_E_COSTLY);
+    if (w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY;
+    }
     struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
-    KL_TRY(c != NULL ? KL_OK : no_room(d));
+    if (c == NULL) {
+        return no_room(d);
+    }
     *c = (struct kl__deferred_check){.next = w->deferred.checks,
         .child = r->child->id,
         .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
@@ -454,7 +504,9 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
         .n_vals = r->key->n_cols,
         .is_shared = r->child->type == KL_TABLE_SHARED,
         .hidden = hides_value(d, r, v)};
-    KL_TRY(c->key != NULL && c->user.ptr != NULL && c->value.vals != NULL ? KL_OK : no_room(d));
+    if (c->key == NULL || c->user.ptr == NULL || c->value.vals == NULL) {
+        return no_room(d);
+    }
     w->deferred.checks = c;
     return KL_OK;
 }
@@ -558,7 +610,9 @@ static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_che
 
 enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err) {
     struct kl__write write = {.ctx = ctx, .keys = KL__KEYS_NOW};
-    KL_TRY(w->deferred.checks != NULL && w->cat_is_ahead ? KL_E_STALE_PLAN : KL_OK);
+    if (w->deferred.checks != NULL && w->cat_is_ahead) {
+        return KL_E_STALE_PLAN;
+    }
     for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != NULL; first = c) {
         struct kl__dml d = {.cmd = &write, .w = w, .user = first->user, .hides_values = first->hidden, .err = err};
         enum kl_rc rc = KL_OK;

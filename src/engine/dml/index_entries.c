@@ -96,7 +96,11 @@ static enum kl_rc drop_entry(
             return rc;
         }
     }
-    (sole ? kl_batch_del : kl_batch_del_seq)(d->shard->batch, KL_CF_IDX, kl_key_view(k));
+    if (sole) {
+        kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(k));
+    } else {
+        kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(k));
+    }
     return KL_OK;
 }
 
@@ -130,7 +134,9 @@ static bool has_entries(const struct kl_index *ix) { return ix->method == KL_IND
 
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
     for (size_t i = 0; i < d->t->n_indexes; i++) {
-        KL_TRY(has_entries(&d->t->indexes[i]) ? move_entry(d, &d->t->indexes[i], NULL, 0, vals, seq) : KL_OK);
+        if (has_entries(&d->t->indexes[i])) {
+            KL_TRY(move_entry(d, &d->t->indexes[i], NULL, 0, vals, seq));
+        }
     }
     return kl__files_row_added(d, vals, seq);
 }
@@ -138,7 +144,9 @@ enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int
 enum kl_rc kl__index_row_changed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq) {
     for (size_t i = 0; i < d->t->n_indexes; i++) {
-        KL_TRY(has_entries(&d->t->indexes[i]) ? move_entry(d, &d->t->indexes[i], old_vals, old_seq, vals, seq) : KL_OK);
+        if (has_entries(&d->t->indexes[i])) {
+            KL_TRY(move_entry(d, &d->t->indexes[i], old_vals, old_seq, vals, seq));
+        }
     }
     kl__files_row_removed(d, old_vals, old_seq, vals);
     return kl__files_row_added(d, vals, seq);

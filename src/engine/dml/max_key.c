@@ -22,8 +22,6 @@ struct kl__max_keys {
     struct kl__max_key slots[SLOTS];
 };
 
-static struct kl_slice partition_of(const struct kl__max_key *c) { return kl_slice(c->key, c->partition_len); }
-
 static void set_key(struct kl__max_key *c, struct kl_slice key) {
     c->len = 0;
     if (key.len <= KEY_BYTES) {
@@ -35,7 +33,7 @@ static void set_key(struct kl__max_key *c, struct kl_slice key) {
 struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partition) {
     struct kl__max_key *slots = s->max_keys != NULL ? s->max_keys->slots : NULL;
     for (size_t i = 0; slots != NULL && i < SLOTS; i++) {
-        if (slots[i].len > 0 && kl_slice_eq(partition_of(&slots[i]), partition)) {
+        if (slots[i].len > 0 && kl_slice_eq(kl_slice(slots[i].key, slots[i].partition_len), partition)) {
             struct kl__max_key found = slots[i];
             memmove(slots + 1, slots, i * sizeof(*slots));
             slots[0] = found;

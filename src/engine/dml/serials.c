@@ -29,7 +29,9 @@ static enum kl_rc restart_counters(struct kl__dml *d) {
     for (const struct kl_column *c = d->t->cols; c < d->t->cols + d->t->n_cols; c++) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
             const struct kl__counter_ref ref = {d->t, c, d->scope};
-            KL_TRY(d->w->kind == KL__PRIVATE ? KL_OK : KL_E_COSTLY);
+            if (d->w->kind != KL__PRIVATE) {
+                return KL_E_COSTLY;
+            }
             KL_TRY(kl__counter_restart(d->w->engine, &ref, d->shard->batch, &d->w->counters, d->err));
         }
     }

@@ -112,7 +112,9 @@ static enum kl_rc take_use(
     struct kl_engine *e = ctx;
     struct kl_reader r;
     (void)from, (void)rest, (void)answer;
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
     kl_reader_init(&r, question);
     const struct kl_slice user = kl_read_lstr(&r), path = kl_read_lstr(&r);
     KL_TRY(kl__check_read(&r, err));
@@ -156,7 +158,9 @@ static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct
     in.batch = shard->batch;
     for (size_t i = 0; i < x->n && !kl__is_erased(w->engine, in.scope.user); i++) {
         enum kl_rc rc = kl__durable_get(&in, x->paths[i], &s, &c->err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
         if (rc == KL_OK && kl__durable_is_over(&s, kl_clock_wall_us())) {
             KL_TRY(kl__durable_remove(&in, x->paths[i], &s, &c->err));
         }

@@ -108,7 +108,9 @@ struct content {
 
 static enum kl_rc take_messages(void *ctx, struct kl_slice array, struct kl_err *err) {
     struct content *c = ctx;
-    KL_TRY(c->any ? c->take(c->ctx, KL_S(","), err) : KL_OK);
+    if (c->any) {
+        KL_TRY(c->take(c->ctx, KL_S(","), err));
+    }
     c->any = true;
     return c->take(c->ctx, without_brackets(array), err);
 }

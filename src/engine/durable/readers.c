@@ -53,7 +53,11 @@ void kl_durable_leave(struct kl_engine *e, struct kl_slice user) {
     pthread_mutex_lock(&d->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&d->readers, user);
     KL_ASSERT(n > 0);
-    (void)(n > 1 ? kl_map_put(&d->readers, user, (void *)(n - 1)) : kl_map_del(&d->readers, user));
+    if (n > 1) {
+        (void)kl_map_put(&d->readers, user, (void *)(n - 1));
+    } else {
+        (void)kl_map_del(&d->readers, user);
+    }
     pthread_mutex_unlock(&d->lock);
 }
 

@@ -413,13 +413,20 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
             kl_reader_init(&r, kl_iter_value(it));
             uint64_t before = kl_read_varint(&r);
             const struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-            rc = r.failed || bytes.len < (kl_durable_is_json(s->content_type) ? 3 : 1) ? fail_damaged(err)
-                 : before == at.bytes                                                  ? visit(ctx, bytes, err)
-                 : at.appends == from.appends                                          ? fail_offset(err)
-                                                                                       : fail_damaged(err);
+            size_t min_len = kl_durable_is_json(s->content_type) ? 3 : 1;
+            if (r.failed || bytes.len < min_len) {
+                rc = fail_damaged(err);
+            } else if (before == at.bytes) {
+                rc = visit(ctx, bytes, err);
+            } else {
+                rc = at.appends == from.appends ? fail_offset(err) : fail_damaged(err);
+            }
             at = (struct kl_durable_offset){at.appends + 1, at.bytes + bytes.len};
         }
         rc = kl_iter_end(it, rc, err);
     }
-    return rc == KL_E_END ? KL_OK : rc == KL_OK && at.bytes != s->tail.bytes ? fail_damaged(err) : rc;
+    if (rc == KL_OK && at.bytes != s->tail.bytes) {
+        return fail_damaged(err);
+    }
+    return rc == KL_E_END ? KL_OK : rc;
 }

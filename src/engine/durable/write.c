@@ -228,7 +228,9 @@ static enum kl_rc create_stream(struct writing *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
     enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     if (rc == KL_OK && !kl__durable_is_over(s, w->now_us)) {
         const char *difference = find_difference(x, s);
         x->repeated = true;
@@ -237,7 +239,9 @@ static enum kl_rc create_stream(struct writing *w) {
     if (rc == KL_OK && s->forks > 0) {
         return REFUSE(w, CONFLICT, "The stream '%s' has ended. Its path is taken while it has forks", x->path);
     }
-    KL_TRY(rc == KL_OK ? kl__durable_remove(&w->in, x->path, s, w->err) : KL_OK);
+    if (rc == KL_OK) {
+        KL_TRY(kl__durable_remove(&w->in, x->path, s, w->err));
+    }
     bool by_default = x->ttl_s < 0 && x->expires_us == 0 && w->limits->default_ttl_s > 0;
     *s = (struct kl_durable_stream){.id = kl_random_u64() | 1,
         .created_us = w->now_us,
@@ -247,7 +251,9 @@ static enum kl_rc create_stream(struct writing *w) {
         .cost = STREAM_COST + strlen(x->path)};
     snprintf(s->content_type, sizeof(s->content_type), "%s", type_of_new(x));
     snprintf(s->agent, sizeof(s->agent), "%s", x->session->agent != NULL ? x->session->agent->id : "");
-    KL_TRY(x->source != NULL ? begin_fork(w) : KL_OK);
+    if (x->source != NULL) {
+        KL_TRY(begin_fork(w));
+    }
     KL_TRY(add_body(w));
     return store_stream(w, 0);
 }
@@ -262,7 +268,9 @@ static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
     x->known = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
     enum kl_rc rc = kl__durable_get_producer(&w->in, w->s->id, &x->known, w->err);
     *ret_is_new = rc == KL_E_NOT_FOUND;
-    KL_TRY(*ret_is_new ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     if (p->epoch < x->known.epoch) {
         return REFUSE(w, STALE_EPOCH, "The producer has gone on with epoch %llu", (unsigned long long)x->known.epoch);
     }
@@ -305,7 +313,9 @@ static enum kl_rc append_to_stream(struct writing *w) {
     if (w->in_row != NULL && (w->in_row->id != s->id || !kl_durable_offset_eq(w->in_row->tail, s->tail))) {
         return REFUSE(w, NEEDS_ROW, "The stream has changed since its content was read");
     }
-    KL_TRY(has_producer ? check_producer(w, &is_new) : KL_OK);
+    if (has_producer) {
+        KL_TRY(check_producer(w, &is_new));
+    }
     x->repeated = x->repeated || (s->closed && x->body.len == 0 && !has_producer);
     if (x->repeated) {
         return KL_OK;
@@ -316,7 +326,9 @@ static enum kl_rc append_to_stream(struct writing *w) {
     if (x->body.len > 0 && !is_same_type(x->content_type, s->content_type)) {
         return REFUSE(w, CONFLICT, "The stream has the Content-Type %s", s->content_type);
     }
-    KL_TRY(has_producer ? advance_producer(w, is_new) : KL_OK);
+    if (has_producer) {
+        KL_TRY(advance_producer(w, is_new));
+    }
     if (x->seq.len > 0 && kl_slice_cmp(x->seq, kl_slice_str(s->last_seq)) <= 0) {
         return REFUSE(w, CONFLICT, "Stream-Seq must come after '%s', byte by byte", s->last_seq);
     }
@@ -398,7 +410,9 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     struct kl_engine *e = l->engine;
     const struct kl_scope scope = kl__durable_scope(e, x->session->user).scope;
     struct command *c = KL_ARENA_NEW(arena, struct command);
-    KL_TRY(c != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
+    if (c == NULL) {
+        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    }
     KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A durable stream", &x->err));
     *c = (struct command){.write = x,

@@ -66,7 +66,10 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     }
     struct kl_slice copy = kl_arena_dup(arena, record.value);
     kl_pinned_release(&record);
-    KL_TRY(copy.ptr != NULL ? kl_file_decode(copy, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (copy.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl_file_decode(copy, id, ret, err));
     ret->path = kl_arena_dup(arena, ret->path); /* copied so that the strings are NUL-terminated */
     ret->storage_id = kl_arena_dup(arena, ret->storage_id);
     return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -182,7 +185,9 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
 static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
     const struct kl__stored_file file = {f->about.storage_id.ptr, f->about.path.ptr, f->about.size, f->about.checksum};
     enum kl_rc rc = kl__replica_need(e, &file, NULL, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc); /* reading it says that it is missing */
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
+        return rc;
+    }
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
     f->digest = XXH3_createState(); /* if this allocation fails, the checksum is not verified */
     if (f->digest != NULL) {

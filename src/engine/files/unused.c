@@ -162,7 +162,9 @@ static enum kl_rc next_due(struct kl_engine *e, struct look *l, struct kl_err *e
 static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct sweep *s = ctx;
     struct look l = {.scope = scope, .table = s->table->id};
-    KL_TRY(s->changed ? drop_uses(s, scope, err) : KL_OK);
+    if (s->changed) {
+        KL_TRY(drop_uses(s, scope, err));
+    }
     do {
         KL_TRY(next_due(s->engine, &l, err));
         if (l.n > 0) {

@@ -271,7 +271,10 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     f->uploader = x->scope.kind == KL_SCOPE_SHARED ? x->user : KL_SLICE_NONE;
     enum kl_rc rc = f->uploader.len == 0 ? find_same(s, x, f, err) : KL_E_NOT_FOUND;
     x->known[i] = rc == KL_OK;
-    KL_TRY(rc == KL_E_NOT_FOUND ? choose_path(r, f, err) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = choose_path(r, f, err);
+    }
+    KL_TRY(rc);
     kl_file_encode(f, &record);
     kl_file_key(&k, &x->scope, x->table, f->id);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&record));
@@ -404,7 +407,8 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
     enum kl_rc rc = find_table(e, x, text, cat, &t, err);
     rc = rc == KL_OK ? reserve_files(e, x, cat, t, err) : rc;
     kl_cat_release(cat);
-    KL_TRY(rc == KL_OK ? put_files(e, x, err) : rc);
+    KL_TRY(rc);
+    KL_TRY(put_files(e, x, err));
     return fill_in(x, calls, n, &x->text, err);
 }
 

@@ -46,7 +46,10 @@ enum kl_rc kl__as_of_check(
     int64_t start_us, kept_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
     enum kl_rc rc =
         t->options.history_seconds > 0 ? kl__history_start(a->engine, snap, t->id, &start_us, err) : KL_E_NOT_FOUND;
-    KL_TRY(rc == KL_E_NOT_FOUND ? fail_no_history(t, err) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        return fail_no_history(t, err);
+    }
+    KL_TRY(rc);
     if (a->moment_us >= start_us && a->moment_us >= kept_from_us - SLACK_US) {
         return KL_OK;
     }
@@ -153,7 +156,9 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     const struct kl_scope scope = kl_table_scope(scan->table, scan->user, a->engine->user_shards);
     struct kl_key prefix;
     KL_ASSERT(scan->snap != NULL && !scan->tombstones && path->n_ends == 0);
-    KL_TRY(a->upto[scope.kind] == 0 ? find_upto(a, &scope, scan->snap, err) : KL_OK);
+    if (a->upto[scope.kind] == 0) {
+        KL_TRY(find_upto(a, &scope, scan->snap, err));
+    }
     if (a->upto[scope.kind] == INT64_MAX) {
         return kl__open_path(a->engine, scan, path, ev, NULL, ret, err);
     }

@@ -55,12 +55,16 @@ static enum kl_rc find_holder(const struct holding *h, int64_t id, struct kl__hi
     int64_t named;
     kl__hold_key(&key, h->scope, h->table->id, id);
     KL_TRY(kl_batch_get(h->batch, KL_CF_DEAD, kl_key_view(&key), h->value, err));
-    KL_TRY(h->value->len == sizeof(id) ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the hold of a file is damaged"));
+    if (h->value->len != sizeof(id)) {
+        return kl_fail(err, KL_E_CORRUPT, "the hold of a file is damaged");
+    }
     int64_t seq = kl_key_row_seq(kl_buf_view(h->value));
     kl__entry_key(&key, h->scope, h->table->id, seq);
     KL_TRY(kl_batch_get(h->batch, KL_CF_DEAD, kl_key_view(&key), h->value, err));
     KL_TRY(kl__entry_decode(kl_buf_view(h->value), seq, ret, err));
-    KL_TRY(ret->before_seq != 0 ? KL_OK : KL_E_NOT_FOUND);
+    if (ret->before_seq == 0) {
+        return KL_E_NOT_FOUND;
+    }
     if (kl_table_open_row(h->table, ret->before, ret->before_seq, &row) != KL_OK) {
         return kl__scan_corrupt(h->table, ret->before_seq, err);
     }

@@ -46,7 +46,9 @@ static enum kl_rc keep_text(struct kl__writer *w, struct kl_slice text, struct k
 
 static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     struct kl__journal *j = KL_ARENA_NEW(&w->drain, struct kl__journal);
-    KL_TRY(j != NULL ? KL_OK : fail_no_room(err));
+    if (j == NULL) {
+        return fail_no_room(err);
+    }
     j->first = w->kind == KL__PRIVATE ? 0 : w->n_changes;
     KL_TRY(keep_text(w, s->user, &j->record.user, err));
     KL_TRY(keep_text(w, s->actor.len > 0 ? s->actor : s->user, &j->record.actor, err));
@@ -63,7 +65,9 @@ static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, 
  * one. */
 static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *copy = KL_ARENA_NEW(&w->drain, struct kl__journal);
-    KL_TRY(copy != NULL ? KL_OK : fail_no_room(err));
+    if (copy == NULL) {
+        return fail_no_room(err);
+    }
     *copy = *w->journal;
     w->journal = copy;
     return KL_OK;
@@ -72,11 +76,15 @@ static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
 /* In a transaction that spans several requests, the last request that writes with a reason determines the change's
  * reason. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
-    KL_TRY(w->journal == NULL ? new_journal(w, s, err) : KL_OK);
+    if (w->journal == NULL) {
+        KL_TRY(new_journal(w, s, err));
+    }
     const struct kl__change_record *c = &w->journal->record;
     bool has_other_user = c->user.len > 0 && !kl_slice_eq(c->user, s->user);
     bool has_other_reason = s->reason.len > 0 && !kl_slice_eq(s->reason, c->reason);
-    KL_TRY(has_other_user || has_other_reason ? copy_journal(w, err) : KL_OK);
+    if (has_other_user || has_other_reason) {
+        KL_TRY(copy_journal(w, err));
+    }
     if (has_other_user) {
         w->journal->record.user = KL_S("");
     }
@@ -89,7 +97,9 @@ enum kl_rc kl__journal_undoes(
     KL_TRY(kl__journal_begin(w, s, err));
     struct kl__journal *j = w->journal;
     struct undone_change *u = KL_ARENA_NEW(&w->drain, struct undone_change);
-    KL_TRY(u != NULL ? KL_OK : fail_no_room(err));
+    if (u == NULL) {
+        return fail_no_room(err);
+    }
     *u = (struct undone_change){j->undone, *scope, id};
     KL_TRY(keep_text(w, scope->user, &u->scope.user, err));
     j->undone = u;
@@ -102,7 +112,9 @@ enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s
     KL_TRY(kl__journal_begin(w, s, err));
     KL_TRY(copy_journal(w, err));
     struct rewritten_table *t = KL_ARENA_NEW(&w->drain, struct rewritten_table);
-    KL_TRY(t != NULL ? KL_OK : fail_no_room(err));
+    if (t == NULL) {
+        return fail_no_room(err);
+    }
     *t = (struct rewritten_table){w->journal->rewritten, table};
     w->journal->rewritten = t;
     return KL_OK;
@@ -172,8 +184,16 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     if (has_origin) {
         kl__entry_add_origin(first->new_row, first->seq, value);
     }
-    KL_TRY(counts != NULL && !value->failed ? KL_OK : fail_no_room(err));
-    ++*(!was ? &counts->inserted : is ? &counts->updated : &counts->deleted);
+    if (counts == NULL || value->failed) {
+        return fail_no_room(err);
+    }
+    if (!was) {
+        counts->inserted++;
+    } else if (is) {
+        counts->updated++;
+    } else {
+        counts->deleted++;
+    }
     kl__entry_key(&key, &scope, last->table->id, last->seq);
     struct kl_batch *batch = kl__writer_shard(w, scope.shard)->batch;
     kl_batch_put_seq(
@@ -243,7 +263,9 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t most = w->n_changes - j->first, n = 0;
     const struct kl_change **kept = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 2 * most + 1);
-    KL_TRY(kept != NULL ? KL_OK : fail_no_room(err));
+    if (kept == NULL) {
+        return fail_no_room(err);
+    }
     const struct kl_change **firsts = kept + most;
     for (size_t i = j->first; i < w->n_changes; i++) {
         if (is_kept(j, w->changes[i].table)) {

@@ -17,7 +17,9 @@ struct side {
 static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, struct kl_err *err) {
     enum kl_rc rc;
     do {
-        KL_TRY(l->until != NULL ? kl_until_check(l->until, err) : KL_OK);
+        if (l->until != NULL) {
+            KL_TRY(kl_until_check(l->until, err));
+        }
         kl_arena_reset(&s->arena);
         rc = kl__change_next(&s->reader, s->next.id, &s->arena, &s->next, err);
         if (rc == KL_OK && l->upto_id > 0 && s->next.id > l->upto_id) {
@@ -62,7 +64,9 @@ static enum kl_rc merge_sides(
         const struct kl__change_record *parts[2];
         size_t n = 0;
         for (size_t i = 0; i < 2; i++) {
-            KL_TRY(sides[i].next.id == id ? advance_side(l, &sides[i], err) : KL_OK);
+            if (sides[i].next.id == id) {
+                KL_TRY(advance_side(l, &sides[i], err));
+            }
         }
         if ((id = KL_MIN(sides[0].next.id, sides[1].next.id)) == INT64_MAX) {
             return KL_OK;
@@ -119,7 +123,9 @@ static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_r
         return rc;
     }
     rc = kl__history_start(h->engine, NULL, c.tables->id, &start_us, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     return c.at_us > start_us ? kl_fail(err, KL_E_CORRUPT, "change %lld lacks rows", (long long)c.id) : KL_OK;
 }
 

@@ -100,8 +100,10 @@ static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct k
     struct kl__change_record *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_slice value = kl_arena_dup(arena, kl_iter_value(h->records));
-    KL_TRY(value.ptr != NULL ? kl__record_decode(value, id, arena, ret, err)
-                             : kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory"));
+    if (value.ptr == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory");
+    }
+    KL_TRY(kl__record_decode(value, id, arena, ret, err));
     if (!is_kept(h->cat, ret)) {
         kl_arena_rewind(arena, mark);
         return KL_E_NOT_FOUND;
@@ -112,7 +114,10 @@ static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct k
 enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err) {
     int64_t found;
-    KL_TRY(id > 0 ? kl__record_from(h, id, &found, err) : KL_E_NOT_FOUND);
+    if (id <= 0) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl__record_from(h, id, &found, err));
     return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
@@ -163,8 +168,11 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, in
     for (bool tries_neighbour = true; low < high; tries_neighbour = !tries_neighbour) {
         struct kl__change_record c;
         enum kl_rc rc = kl__record_from(h, from, &id, err);
-        KL_TRY(rc == KL_OK ? kl__record_decode(kl_iter_value(h->records), id, NULL, &c, err)
-                           : (rc == KL_E_NOT_FOUND ? KL_OK : rc));
+        if (rc == KL_OK) {
+            KL_TRY(kl__record_decode(kl_iter_value(h->records), id, NULL, &c, err));
+        } else if (rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
         if (rc == KL_OK && c.at_us <= moment_us) {
             from = low = id + 1;
         } else {
@@ -172,7 +180,9 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, in
             *ret_seq = rc == KL_OK ? id - 1 : *ret_seq;
             if (tries_neighbour && low < high) {
                 rc = kl__record_before(h, high, &from, err);
-                KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+                if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+                    return rc;
+                }
                 high = rc == KL_OK && from >= low && from < high ? from + 1 : low;
             }
         }
@@ -199,7 +209,11 @@ static enum kl_rc visit_entries(
     kl__entry_key(&last, &h->scope, t->id, v->change->last_seq);
     for (uint64_t i = 0; i < n; i++) {
         struct kl__history_entry x;
-        i == 0 ? kl_iter_seek(it, kl_key_view(&first)) : kl_iter_next(it);
+        if (i == 0) {
+            kl_iter_seek(it, kl_key_view(&first));
+        } else {
+            kl_iter_next(it);
+        }
         if (!kl_iter_valid(it) || kl_slice_cmp(kl_iter_key(it), kl_key_view(&last)) > 0) {
             KL_TRY(kl_iter_status(it, err));
             return kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s no longer has change %lld",
@@ -207,9 +221,15 @@ static enum kl_rc visit_entries(
         }
         KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &x, err));
         struct kl__change_row row = {.table = t, .seq = x.seq, .before_seq = x.before_seq, .before = x.before};
-        row.op = x.before_seq == 0 ? KL_CHANGE_INSERT : x.has_after ? KL_CHANGE_UPDATE : KL_CHANGE_DELETE;
+        if (x.before_seq == 0) {
+            row.op = KL_CHANGE_INSERT;
+        } else {
+            row.op = x.has_after ? KL_CHANGE_UPDATE : KL_CHANGE_DELETE;
+        }
         KL_TRY(kl__entry_after(&x, &h->after, &row.after, err));
-        KL_TRY(x.is_erased ? KL_OK : v->visit(v->ctx, &row, err));
+        if (!x.is_erased) {
+            KL_TRY(v->visit(v->ctx, &row, err));
+        }
     }
     return KL_OK;
 }
@@ -219,7 +239,9 @@ enum kl_rc kl__change_rows(struct kl__history_reader *h, const struct kl__change
     const struct visiting v = {c, visit, ctx};
     for (const struct kl__change_table *of = c->tables; of < c->tables + c->n_tables; of++) {
         struct kl_table *t = kl_cat_table_by_id(h->cat, of->id);
-        KL_TRY(t != NULL ? visit_entries(h, &v, t, of->inserted + of->updated + of->deleted, err) : KL_OK);
+        if (t != NULL) {
+            KL_TRY(visit_entries(h, &v, t, of->inserted + of->updated + of->deleted, err));
+        }
     }
     return KL_OK;
 }

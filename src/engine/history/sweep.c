@@ -58,8 +58,12 @@ static enum kl_rc commit_batch(struct sweep *s, struct kl_err *err) {
  * it is full or belongs to another shard. Fails if the sweep was stopped. */
 static enum kl_rc make_room(struct sweep *s, uint16_t shard, struct kl_err *err) {
     bool is_full = kl_batch_count(s->batch) >= OPS_AT_ONCE || kl_batch_bytes(s->batch) >= BYTES_AT_ONCE;
-    KL_TRY(*s->stop ? kl_until_fail(KL_E_CANCELLED, err) : KL_OK);
-    KL_TRY(is_full || shard != s->shard ? commit_batch(s, err) : KL_OK);
+    if (*s->stop) {
+        return kl_until_fail(KL_E_CANCELLED, err);
+    }
+    if (is_full || shard != s->shard) {
+        KL_TRY(commit_batch(s, err));
+    }
     s->shard = shard;
     return KL_OK;
 }
@@ -331,7 +335,10 @@ static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) 
     }
     bool has = kl_table_open_row(x->table, row, seq, &view) == KL_OK &&
                kl_table_get(x->table, &view, (unsigned)kl_table_owner_col(x->table), &x->sweep.arena, &v) == KL_OK;
-    return !has || v.null ? OWNER_NONE : kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
+    if (!has || v.null) {
+        return OWNER_NONE;
+    }
+    return kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
 }
 
 /* Removes the erased user's row versions from one entry. Entries must be passed from the newest to the oldest, so that
@@ -353,7 +360,9 @@ static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_
     }
     kl_buf_clear(&x->value);
     kl__entry_encode_erased(before == OWNER_OTHER ? entry.before : KL_SLICE_NONE, entry.before_seq, &x->value);
-    KL_TRY(x->value.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK);
+    if (x->value.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     kl_batch_put(x->sweep.batch, KL_CF_DEAD, key, kl_buf_view(&x->value));
     return KL_OK;
 }

@@ -94,7 +94,12 @@ enum kl_rc kl__graph_new(
     g->dim = o.dimensions;
     g->scratch = kl_xmalloc(g->dim * sizeof(float));
     g->index = kl_usearch.init(&o, &why);
-    enum kl_rc rc = why == NULL && g->index != NULL ? prepare(g, err) : fail(err, why != NULL ? why : "out of memory");
+    enum kl_rc rc;
+    if (why == NULL && g->index != NULL) {
+        rc = prepare(g, err);
+    } else {
+        rc = fail(err, why != NULL ? why : "out of memory");
+    }
     if (rc != KL_OK) {
         kl__graph_free(g);
         return rc;

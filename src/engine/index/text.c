@@ -519,7 +519,10 @@ static enum kl_rc forget_dead(struct extension *x) {
     const struct kl__partition_at at = {.table = x->table, .scope = &x->scope, .snap = x->snap};
     const struct kl_until until = {.cancelled = &x->engine->stopping};
     enum kl_rc rc = kl__count_partition(x->engine, &at, UINT64_MAX, &until, &live, &x->err);
-    KL_TRY(x->engine->stopping ? KL_E_SHUTTING_DOWN : rc);
+    if (x->engine->stopping) {
+        return KL_E_SHUTTING_DOWN;
+    }
+    KL_TRY(rc);
     x->state.count_again = 2 * x->state.added;
     if (x->state.added <= 2 * live + FIRST_COUNT / 2) {
         return KL_OK;
@@ -672,8 +675,11 @@ static enum kl_rc candidates(struct lookup *l, const struct kl_access_search *se
     if (v.null || l->upto == 0) {
         return KL_OK;
     }
-    KL_TRY(search->is_tsquery ? kl_text_query_stored(kl_val_slice(&v), &q, err)
-                              : kl_text_query_get(search->language, KL_TEXT_SEARCH, kl_val_slice(&v), &q, err));
+    if (search->is_tsquery) {
+        KL_TRY(kl_text_query_stored(kl_val_slice(&v), &q, err));
+    } else {
+        KL_TRY(kl_text_query_get(search->language, KL_TEXT_SEARCH, kl_val_slice(&v), &q, err));
+    }
     return kl_text_candidates(q, find_word, l, ev->arena, ret, ret_any, err);
 }
 
@@ -690,13 +696,19 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     bool any = false;
     /* A scan without a view belongs to a read-only transaction, which has already validated the plans of all its
      * statements. */
-    KL_TRY(scan->view ? kl__index_still_ready(e, scan->table->id, l.index) : KL_OK);
+    if (scan->view) {
+        KL_TRY(kl__index_still_ready(e, scan->table->id, l.index));
+    }
     KL_TRY(read_state(e->o.store, scan->snap, &l.scope, l.index, &state, err));
     l.upto = state.upto;
     KL_TRY(candidates(&l, search, ev, &set, &any, err));
     const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.scope, .snap = l.snap};
     if (kl__is_tail_long(&p, l.upto, TAIL_ROWS)) {
-        e->follows ? ask_to_extend(e, scan->table, l.scope.user, l.index) : extend(e, scan->table, &l.scope, l.index);
+        if (e->follows) {
+            ask_to_extend(e, scan->table, l.scope.user, l.index);
+        } else {
+            extend(e, scan->table, &l.scope, l.index);
+        }
     }
     *ret = (struct kl__found){.seqs = set.ids, .n = set.n, .upto = l.upto};
     return any ? KL_E_NOT_FOUND : KL_OK;

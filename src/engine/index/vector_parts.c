@@ -299,8 +299,14 @@ static enum kl_rc extend(
     KL_TRY(open_step(p, &s));
     enum kl_rc rc = prepare(p, &s, err);
     while (rc == KL_OK && kl_clock_mono_ns() < until_ns) {
-        rc = p->engine->stopping ? KL_E_SHUTTING_DOWN : until != NULL ? kl_until_check(until, err) : KL_OK;
-        rc = rc == KL_OK ? add_some(p, &s, p->next.graph != NULL ? &p->next : &p->now, err) : rc;
+        if (p->engine->stopping) {
+            rc = KL_E_SHUTTING_DOWN;
+        } else if (until != NULL) {
+            rc = kl_until_check(until, err);
+        }
+        if (rc == KL_OK) {
+            rc = add_some(p, &s, p->next.graph != NULL ? &p->next : &p->now, err);
+        }
         if (rc == KL_OK && !count_bytes(p->engine->vectors, p)) {
             kl_log_warn(TARGET,
                 "index %s of table %s does not fit into storage.vector_index_bytes: scans do without it", s.ix->name,
@@ -354,7 +360,11 @@ static void run_turn(struct kl_task *t) {
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = p->gone ? KL_E_NOT_FOUND : extend(p, kl_clock_mono_ns() + TURN_NS, NULL, &err);
-    rc == KL_OK ? begin_turn(p) : end_task(p, rc);
+    if (rc == KL_OK) {
+        begin_turn(p);
+    } else {
+        end_task(p, rc);
+    }
 }
 
 static void begin_turn(struct kl__vector_part *p) {
@@ -397,7 +407,11 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
     struct kl__vector_part *p = rc == KL_OK && rows == MIN_ROWS ? begin_task(e, t, ix, scope) : NULL;
     if (p != NULL) {
         rc = extend(p, until != NULL && until->deadline_ns != 0 ? until->deadline_ns - LEFT_NS : INT64_MAX, until, err);
-        rc == KL_OK ? begin_turn(p) : end_task(p, rc);
+        if (rc == KL_OK) {
+            begin_turn(p);
+        } else {
+            end_task(p, rc);
+        }
     }
     return rc == KL_E_END || rc == KL_E_TOO_LARGE ? KL_OK : rc;
 }

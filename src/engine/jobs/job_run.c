@@ -33,6 +33,19 @@ static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
     return found;
 }
 
+static enum kl__job_status final_status(enum kl_rc rc) {
+    switch (rc) {
+    case KL_OK:
+        return KL__JOB_COMPLETED;
+    case KL_E_UNCHANGED:
+        return KL__JOB_SKIPPED;
+    case KL_E_CANCELLED:
+        return KL__JOB_CANCELLED;
+    default:
+        return KL__JOB_FAILED;
+    }
+}
+
 static bool may_pass(enum kl_rc rc) {
     return rc == KL_E_IO || rc == KL_E_DISK_FULL || rc == KL_E_TIMEOUT || rc == KL_E_OVERLOADED;
 }
@@ -70,10 +83,7 @@ static void settle_job(
         job->status = KL__JOB_RETRYING;
         job->due_ns = kl_clock_mono_ns() + kl__job_pause_ms(j->engine, job->retries++) * 1000000;
     } else {
-        job->status = rc == KL_OK            ? KL__JOB_COMPLETED
-                      : rc == KL_E_UNCHANGED ? KL__JOB_SKIPPED
-                      : rc == KL_E_CANCELLED ? KL__JOB_CANCELLED
-                                             : KL__JOB_FAILED;
+        job->status = final_status(rc);
         job->finished_us = job->updated_us;
     }
     if (rc != KL_OK && rc != KL_E_UNCHANGED) {

@@ -437,7 +437,9 @@ bool kl__jobs_are_known(struct kl__jobs *j) {
 
 enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__job *job = NULL;
-    KL_TRY(value.ptr != NULL ? kl__job_decode(key, value, &job, err) : KL_OK);
+    if (value.ptr != NULL) {
+        KL_TRY(kl__job_decode(key, value, &job, err));
+    }
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
     if (job != NULL) {
         job->index = j->engine->applied.index + 1; /* index of the entry that is being applied */

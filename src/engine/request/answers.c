@@ -25,10 +25,6 @@ static struct kl__answer *new_answer(struct kl__answers *a) {
     return r;
 }
 
-static struct kl__rows *last_rows(const struct kl__answers *a) {
-    return KL_CONTAINER_OF(a->end, struct kl__answer, next)->rows;
-}
-
 static enum kl_rc answers_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__answers *a = KL_CONTAINER_OF(s, struct kl__answers, sink);
     struct kl__answer *r = new_answer(a);
@@ -42,7 +38,8 @@ static enum kl_rc answers_begin(struct kl_sink *s, const struct kl_sink_col *col
 }
 
 static enum kl_rc answers_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct kl__rows *rows = last_rows(KL_CONTAINER_OF(s, struct kl__answers, sink));
+    const struct kl__answers *a = KL_CONTAINER_OF(s, struct kl__answers, sink);
+    struct kl__rows *rows = KL_CONTAINER_OF(a->end, struct kl__answer, next)->rows; /* rows of the last result */
     return rows->sink.row(&rows->sink, vals, err);
 }
 

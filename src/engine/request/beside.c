@@ -15,11 +15,6 @@
 static void run_in_pool(struct kl__run *r);
 static void come_back(struct kl__run *r);
 
-static enum kl_rc fail_lost(struct kl_err *err) {
-    return kl_fail(
-        err, KL_E_CONFLICT, "could not serialize access: rows that it reads or changes kept changing; try again");
-}
-
 static void start_attempt(struct kl__run *r) {
     enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
     if (rc != KL_OK) { /* the server is shutting down or overloaded */

@@ -273,11 +273,6 @@ static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
     return inside || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
 }
 
-/* Whether a transaction is open behind the statement, as far as the text tells. */
-static bool is_inside(bool inside, const struct kl_plan *p) {
-    return p->kind == KL_PLAN_BEGIN || (inside && p->kind != KL_PLAN_COMMIT && p->kind != KL_PLAN_ROLLBACK);
-}
-
 /* Appends a copy of `s` to r->stmts. Fails if the request has too many statements or runs out of memory. */
 static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     if (r->n == KL_SQL_MAX_STATEMENTS) {
@@ -408,7 +403,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         altered_before = altered_before || (changes_definitions(s->bound.plan) && s->bound.plan->table != NULL) ||
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
         type_before |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
-        inside = is_inside(inside, s->bound.plan);
+        enum kl_plan_kind kind = s->bound.plan->kind;
+        inside = kind == KL_PLAN_BEGIN || (inside && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
     }
     if (plans.charged > 0) {
         kl_charge_sub(r->x->charge, plans.charged);

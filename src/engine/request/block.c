@@ -48,10 +48,14 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_exec *x = r->x;
     const struct kl_plan *p = s->bound.plan;
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
-        const char *verb = p->kind == KL_PLAN_INSERT   ? "INSERT"
-                           : p->kind == KL_PLAN_UPDATE ? "UPDATE"
-                           : p->kind == KL_PLAN_DELETE ? "DELETE"
-                                                       : kl_plan_kind_name(p->kind);
+        const char *verb = kl_plan_kind_name(p->kind);
+        if (p->kind == KL_PLAN_INSERT) {
+            verb = "INSERT";
+        } else if (p->kind == KL_PLAN_UPDATE) {
+            verb = "UPDATE";
+        } else if (p->kind == KL_PLAN_DELETE) {
+            verb = "DELETE";
+        }
         return kl_fail(r->err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
     }
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) &&
@@ -61,7 +65,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;
     }
-    KL_TRY(r->e->follows ? kl__fail_not_leader(r->e, r->err) : KL_OK);
+    if (r->e->follows) {
+        return kl__fail_not_leader(r->e, r->err);
+    }
     KL_TRY(kl__open_begin(r->e, x->session.actor, true, &r->open, r->err));
     r->open->read_committed = x->block.read_committed;
     r->open->locker.is_limited = x->session.actor_role <= KL_ROLE_USER;

@@ -41,10 +41,16 @@ static const struct kl_sink_col change[] = {COLUMN("table_name", TEXT), COLUMN("
     COLUMN("before", JSON), COLUMN("after", JSON)};
 
 static struct kl__columns cluster_columns(enum kl_cluster_action action) {
-    return action == KL_CLUSTER_UPGRADE ? (struct kl__columns){0}
-           : action == KL_CLUSTER_JOIN  ? COLUMNS(cluster_join)
-           : action == KL_CLUSTER_CLEAR ? COLUMNS(cluster_clear)
-                                        : COLUMNS(cluster);
+    switch (action) {
+    case KL_CLUSTER_UPGRADE:
+        return (struct kl__columns){0};
+    case KL_CLUSTER_JOIN:
+        return COLUMNS(cluster_join);
+    case KL_CLUSTER_CLEAR:
+        return COLUMNS(cluster_clear);
+    default:
+        return COLUMNS(cluster);
+    }
 }
 
 struct kl__columns kl__own_columns(const struct kl_bound *b) {

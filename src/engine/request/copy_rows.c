@@ -238,7 +238,9 @@ static enum kl_rc begin_batch(struct kl__copy_text *t, struct kl__copy_batch *b,
 
 enum kl_rc kl__copy_fill(struct kl__copy_text *t, struct kl__copy_batch *b, struct kl_err *err) {
     struct kl_copy_row row;
-    KL_TRY(t->begun ? KL_OK : begin_text(t, err));
+    if (!t->begun) {
+        KL_TRY(begin_text(t, err));
+    }
     KL_TRY(begin_batch(t, b, err));
     while (b->rows->n < t->batch_rows && b->rows->arena.used < BATCH_BYTES) {
         KL_TRY(kl_copy_next(&t->reader, &row, err));

@@ -33,10 +33,14 @@ static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols
         /* Use forms that other programs can read: lists for embeddings (see kl_duck_copy_select), hex strings such as
          * \x1f for bytes in text formats, and text for types that DuckDB lacks. */
         bool text = c->to->format != KL_DATA_PARQUET;
-        const char *form = cols[i].type.id == KL_T_EMBEDDING       ? "%sCAST(c%zu AS FLOAT[]) AS "
-                           : kl_duck_lacks(cols[i].type.id)        ? "%sCAST(c%zu AS VARCHAR) AS "
-                           : text && cols[i].type.id == KL_T_BYTES ? "%s'\\x' || lower(hex(c%zu)) AS "
-                                                                   : "%sc%zu AS ";
+        const char *form = "%sc%zu AS ";
+        if (cols[i].type.id == KL_T_EMBEDDING) {
+            form = "%sCAST(c%zu AS FLOAT[]) AS ";
+        } else if (kl_duck_lacks(cols[i].type.id)) {
+            form = "%sCAST(c%zu AS VARCHAR) AS ";
+        } else if (text && cols[i].type.id == KL_T_BYTES) {
+            form = "%s'\\x' || lower(hex(c%zu)) AS ";
+        }
         kl_buf_printf(&c->select, form, i > 0 ? ", " : "", i);
         kl_name_to_sql(cols[i].name, &c->select);
     }
@@ -61,7 +65,10 @@ static void put_options(const struct kl_plan_file *f, size_t memory, struct kl_b
             KL_MIN(GROUP_BYTES, KL_MAX(memory / 8, (size_t)1 << 20)), f->compression != NULL ? f->compression : "zstd");
         return;
     }
-    const char *packed = f->packed[0] == '\0' ? "none" : strcmp(f->packed, ".gz") == 0 ? "gzip" : "zstd";
+    const char *packed = "none";
+    if (f->packed[0] != '\0') {
+        packed = strcmp(f->packed, ".gz") == 0 ? "gzip" : "zstd";
+    }
     if (f->format == KL_DATA_JSON) {
         kl_buf_printf(out, "FORMAT json, ARRAY %s, COMPRESSION %s", f->lines ? "false" : "true", packed);
         return;

@@ -185,7 +185,11 @@ static enum kl_rc fetch_file(
 static enum kl_rc add_from(struct search *s, struct kl_blob *b, const char *folder, struct kl_err *err) {
     struct kl__data_list *list = s->list;
     size_t from = list->n;
-    KL_TRY(is_pattern(s->pattern) ? find_all(s, b, err) : add_one(s->pattern, s->file, list, err));
+    if (is_pattern(s->pattern)) {
+        KL_TRY(find_all(s, b, err));
+    } else {
+        KL_TRY(add_one(s->pattern, s->file, list, err));
+    }
     for (size_t i = from; i < list->n; i++) {
         struct kl__data_file *f = &list->all[i];
         f->name = kl_xprintf("%s/%zu%s%s", folder, i, f->ending, f->packed);

@@ -101,7 +101,11 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     for (size_t i = 0; i < r->n; i++) {
         unwrap(r, &r->stmts[i]);
     }
-    KL_TRY(kl_sql_is_command(r->stmts[0].text.text) ? bind_command(r, cache, vals) : bind_query(r, cache, types, vals));
+    if (kl_sql_is_command(r->stmts[0].text.text)) {
+        KL_TRY(bind_command(r, cache, vals));
+    } else {
+        KL_TRY(bind_query(r, cache, types, vals));
+    }
     for (size_t i = 0; i < n; i++) {
         types[i] = types[i].id == KL_T_NULL ? KL_TYPE(TEXT) : types[i];
     }
@@ -167,7 +171,13 @@ static void find_columns(struct kl__run *r) {
     }
 }
 
-static void end_description(struct kl__run *r) { r->rc == KL_OK ? kl__run_end(r, KL_OK) : kl__run_fail(r, r->rc); }
+static void end_description(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        kl__run_end(r, KL_OK);
+    } else {
+        kl__run_fail(r, r->rc);
+    }
+}
 
 static void find_columns_in_pool(struct kl__run *r) {
     find_columns(r);

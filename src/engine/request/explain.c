@@ -128,20 +128,26 @@ static enum kl_rc explain_policies(
     struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     size_t before = out->len;
-    KL_TRY(p->guard != NULL ? put_policies(r, b, p->guard, w, out, err) : KL_OK);
+    if (p->guard != NULL) {
+        KL_TRY(put_policies(r, b, p->guard, w, out, err));
+    }
     for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
         const struct kl_guard *g = p->duck->scans[i].guard;
         for (size_t k = 0; k < i; k++) { /* scans of the same table share one policy filter */
             g = p->duck->scans[k].guard == g ? NULL : g;
         }
-        KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
+        if (g != NULL) {
+            KL_TRY(put_policies(r, b, g, w, out, err));
+        }
     }
     for (size_t i = 0; i < p->n_steps; i++) {
         const struct kl_guard *g = p->steps[i]->guard;
         for (size_t k = 0; g != NULL && k < i; k++) {
             g = p->steps[k]->table == p->steps[i]->table ? NULL : g;
         }
-        KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
+        if (g != NULL) {
+            KL_TRY(put_policies(r, b, g, w, out, err));
+        }
     }
     if (out->len == before) {
         kl_buf_puts(
@@ -195,9 +201,13 @@ static void put_executor(
     if (p->kind != KL_PLAN_SELECT || (r->gave_up == 0 && (p->n_steps == 0 || a->budget == UINT64_MAX))) {
         return;
     }
-    kl_buf_puts(out, r->gave_up == 0             ? "\nNot taken: DuckDB"
-                     : r->gave_up == KL__AT_ONCE ? "\nRun by DuckDB instead, for its many rows"
-                                                 : "\nGave up, then DuckDB");
+    if (r->gave_up == 0) {
+        kl_buf_puts(out, "\nNot taken: DuckDB");
+    } else if (r->gave_up == KL__AT_ONCE) {
+        kl_buf_puts(out, "\nRun by DuckDB instead, for its many rows");
+    } else {
+        kl_buf_puts(out, "\nGave up, then DuckDB");
+    }
     if (!hides && p->n_steps > 0) {
         kl_buf_printf(out, " (%s %.0f of a budget of %llu)", r->gave_up == KL__AT_ONCE ? "expected" : "spent",
             r->gave_up == KL__AT_ONCE ? a->expected : (double)a->spent, (unsigned long long)a->budget);

@@ -147,9 +147,10 @@ static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool i
         *ret_answer = KL_SLICE_NONE;
         return KL_OK;
     }
-    return kl_slice_eq(asked, kl_slice((const char *)of->asked, KL__DIGEST_BYTES))
-               ? KL_OK
-               : kl_fail(err, KL_E_KEY_REUSED, REUSED);
+    if (!kl_slice_eq(asked, kl_slice((const char *)of->asked, KL__DIGEST_BYTES))) {
+        return kl_fail(err, KL_E_KEY_REUSED, REUSED);
+    }
+    return KL_OK;
 }
 
 /* Looks up the request's records. If a response is stored, gives it to the request and returns KL_E_END. */
@@ -278,7 +279,9 @@ static void put_record(struct kl__run *r, const struct record *as, struct kl_sli
 enum kl_rc kl__once_keep(struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, int64_t change,
     struct kl_err *err) {
     bool fits = kl__answers_bytes(a) <= ROWS_MAX;
-    KL_TRY(fits ? kl__answers_send(a, ws, err) : KL_OK);
+    if (fits) {
+        KL_TRY(kl__answers_send(a, ws, err));
+    }
     struct kl_slice answer = r->x->answered(r->x);
     if (!fits || answer.len > ANSWER_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE,
@@ -357,7 +360,9 @@ static enum kl_rc remove_old(struct kl__cmd *c, struct kl__writer *w, struct kl_
         if (rc == KL_OK && !kl__once_read_record(kl_buf_view(&w->value), &asked, &answer)) {
             kl_batch_del(s->batch, KL_CF_DEAD, key);
         }
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
     }
     return KL_OK;
 }

@@ -30,11 +30,13 @@ enum kl_rc kl__pieces_begin(struct kl__run *r) {
     if (g == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
     }
-    KL_TRY(r->e->follows ? kl__fail_not_leader(r->e, r->err) : KL_OK);
+    if (r->e->follows) {
+        return kl__fail_not_leader(r->e, r->err);
+    }
     *g = (struct kl__gathering){.sink.message = gather, .to = r->x->sink, .has_own_transaction = r->open == NULL};
-    KL_TRY(r->open == NULL
-               ? kl__open_begin(r->e, r->x->session.actor, r->x->session.connection != NULL, &r->open, r->err)
-               : KL_OK);
+    if (r->open == NULL) {
+        KL_TRY(kl__open_begin(r->e, r->x->session.actor, r->x->session.connection != NULL, &r->open, r->err));
+    }
     r->gathering = g;
     r->x->sink = &g->sink;
     return KL_OK;

@@ -42,7 +42,11 @@ static void set_moment(const struct kl__run *r, const struct kl_table *t, struct
     scan->view = kl_table_is_stored(t) ? r->view : NULL;
     scan->batch = own_changes(r, t, r->ctx.session->user);
     scan->is_asked = r->snap != NULL;
-    scan->snap = scan->view != NULL ? scan->view->snap : kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
+    if (scan->view != NULL) {
+        scan->snap = scan->view->snap;
+    } else {
+        scan->snap = kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
+    }
     scan->here = r->here;
 }
 
@@ -269,7 +273,12 @@ static enum kl_rc select_rows(
         kl__eval_init(r, b, scratch, &ev);
         begin_guarding(r, b->plan, &ev, &guarding);
     }
-    enum kl_rc rc = (kl_plan_has_steps(b->plan) ? run_steps : run_select)(r, b, to, scratch, err);
+    enum kl_rc rc;
+    if (kl_plan_has_steps(b->plan)) {
+        rc = run_steps(r, b, to, scratch, err);
+    } else {
+        rc = run_select(r, b, to, scratch, err);
+    }
     end_guarding(r);
     return rc;
 }
@@ -389,8 +398,16 @@ static bool is_large(const struct kl_plan_duck *p) { return joins_many(p) || p->
 static enum kl_rc worker_duck(
     struct kl__worker *w, bool files, const struct kl_plan_duck *p, struct kl_duck **ret, struct kl_err *err) {
     bool many = joins_many(p);
-    struct kl_duck **d = many ? &w->duck_joins : is_large(p) ? &w->duck_deep : files ? &w->duck_files : &w->duck;
-    KL_TRY(*d == NULL && d == &w->duck ? kl__spare_duck_take(w->engine, d, err) : KL_OK);
+    struct kl_duck **d = &w->duck;
+    if (many) {
+        d = &w->duck_joins;
+    } else if (is_large(p)) {
+        d = &w->duck_deep;
+    } else if (files) {
+        d = &w->duck_files;
+    } else if (*d == NULL) {
+        KL_TRY(kl__spare_duck_take(w->engine, d, err));
+    }
     if (*d == NULL) {
         struct kl_duck_options o = kl__duck_options(w->engine);
         o.joins_as_written = many;
@@ -449,8 +466,11 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     bool direct = d->direct.sql.len > 0;
     struct kl_slice sql = direct ? d->direct.sql : p->sql;
     uint64_t id = direct ? d->direct.plan_id : text_id(p);
-    KL_TRY(d->files != NULL ? kl__data_files_text(d->files, &w->scratch, &sql, &duck, &id, err)
-                            : worker_duck(w, direct, p, &duck, err));
+    if (d->files != NULL) {
+        KL_TRY(kl__data_files_text(d->files, &w->scratch, &sql, &duck, &id, err));
+    } else {
+        KL_TRY(worker_duck(w, direct, p, &duck, err));
+    }
     struct kl_duck_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duck_scan, d->direct.n_scans + 1);
     if (scans == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
@@ -586,7 +606,12 @@ enum kl_rc kl__read(
     }
     r->as_of = is_past ? kl__as_of_new(r->e, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);
-    enum kl_rc rc = (b->plan->kind == KL_PLAN_DUCK ? read_duck : read_select)(r, b, to, w, err);
+    enum kl_rc rc;
+    if (b->plan->kind == KL_PLAN_DUCK) {
+        rc = read_duck(r, b, to, w, err);
+    } else {
+        rc = read_select(r, b, to, w, err);
+    }
     kl__worker_end(w);
     kl__as_of_free(r->as_of);
     r->as_of = NULL;

@@ -28,7 +28,11 @@ struct marks {
 
 static enum kl_rc marks_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct marks *m = KL_CONTAINER_OF(source, struct marks, source);
-    m->started ? kl_iter_next(m->it) : kl_iter_seek_first(m->it);
+    if (m->started) {
+        kl_iter_next(m->it);
+    } else {
+        kl_iter_seek_first(m->it);
+    }
     m->started = true;
     if (!kl_iter_valid(m->it)) {
         KL_TRY(kl_iter_status(m->it, err));
@@ -197,7 +201,9 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
         return KL_OK;
     }
     KL_TRY(choose_segments(w, &p, &list, &n_files, &watermark, err));
-    KL_TRY(list != NULL ? has_marks(&p, &marked, err) : KL_OK);
+    if (list != NULL) {
+        KL_TRY(has_marks(&p, &marked, err));
+    }
     if (list == NULL || (marked && w->d->n_scans == KL_DUCK_MAX_SCANS)) {
         return KL_OK;
     }
@@ -247,7 +253,11 @@ void kl__replace_names(
             p = after - 1;
             continue;
         }
-        quote = quote == 0 && (*p == '\'' || *p == '"') ? *p : *p == quote ? 0 : quote;
+        if (quote == 0 && (*p == '\'' || *p == '"')) {
+            quote = *p;
+        } else if (*p == quote) {
+            quote = 0;
+        }
         kl_buf_putc(out, *p);
     }
 }

@@ -85,7 +85,12 @@ static enum kl_rc held_row(struct kl_sink *s, const struct kl_val *vals, struct 
         kl_kept_add(&h->rows, vals, h->n_cols, 0)) {
         return KL_OK;
     }
-    KL_TRY(h->is_flowing ? KL_OK : h->on_loop ? KL_E_COSTLY : let_flow(h, err));
+    if (!h->is_flowing) {
+        if (h->on_loop) {
+            return KL_E_COSTLY;
+        }
+        KL_TRY(let_flow(h, err));
+    }
     return h->to->row(h->to, vals, err);
 }
 

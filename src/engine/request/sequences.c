@@ -64,8 +64,11 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
     int64_t max = kl_sequence_max(s, ref->column->type);
     struct kl__held_counters *held = &r->counters;
     struct kl_batch *own = NULL;
-    KL_TRY(c->op == KL_SETVAL ? kl_agent_refuse(c->session, "setval(), which cannot be undone,", err)
-                              : kl_agent_need(c->session, KL_AGENT_WRITE, "nextval()", err));
+    if (c->op == KL_SETVAL) {
+        KL_TRY(kl_agent_refuse(c->session, "setval(), which cannot be undone,", err));
+    } else {
+        KL_TRY(kl_agent_need(c->session, KL_AGENT_WRITE, "nextval()", err));
+    }
     KL_TRY(may_move(c->session, t, err));
     if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
@@ -80,8 +83,11 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
         own = kl__writer_shard(r->writer, ref->scope.shard)->batch;
         held = &r->writer->counters;
     }
-    KL_TRY(c->op == KL_SETVAL ? kl__counter_set(r->e, ref, own, held, c->value, c->is_called, err)
-                              : kl__counter_next(r->e, ref, own, held, &c->value, err));
+    if (c->op == KL_SETVAL) {
+        KL_TRY(kl__counter_set(r->e, ref, own, held, c->value, c->is_called, err));
+    } else {
+        KL_TRY(kl__counter_next(r->e, ref, own, held, &c->value, err));
+    }
     if (c->op == KL_NEXTVAL || c->is_called) {
         kl__last_id_note(r->ctx.last_ids, (struct kl_last_id){t->id, ref->column->id, c->value});
     }

@@ -161,7 +161,9 @@ enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, 
     const struct kl_slice content = rc == KL_OK && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)) : KL_SLICE_NONE;
     kl_buf_deinit(&out);
     KL_TRY(rc);
-    KL_TRY(content.ptr != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
+    if (content.ptr == NULL) {
+        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    }
     if (row->column.type.id == KL_T_BYTES) {
         row->params[0] = kl_val_str(KL_T_BYTES, content);
         return KL_OK;

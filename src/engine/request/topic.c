@@ -106,7 +106,9 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
     struct answer a = {.topic = t->qualified};
     struct kl_slice acts_for;
     KL_TRY(check_group(r, r->stmts[r->i].bound.plan, &acts_for, err));
-    KL_TRY(p->group.len > 0 ? begin_lending(r, p, &a.lent, err) : KL_OK);
+    if (p->group.len > 0) {
+        KL_TRY(begin_lending(r, p, &a.lent, err));
+    }
     a.rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__begin_own_rows(r, &a.rows->sink, err);
     const struct kl__consumer by = {r->ctx.session->role, acts_for};
@@ -206,9 +208,7 @@ static void finish(struct kl_task *t) {
 
 static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_session *s, struct kl_topic *t) {
     const struct kl_plan_topic *p = plan->topic;
-    return (struct kl_topic_op){.kind = plan->kind == KL_PLAN_PUBLISH ? KL_TOPIC_PUBLISH
-                                        : p->upto                     ? KL_TOPIC_ACK_UPTO
-                                                                      : KL_TOPIC_ACK,
+    struct kl_topic_op op = {.kind = p->upto ? KL_TOPIC_ACK_UPTO : KL_TOPIC_ACK,
         .topic = t,
         .key = p->key,
         .value = p->value,
@@ -216,6 +216,10 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
         .consumer = kl__consumer_id(p->consumer, s),
         .partition = kl__topic_partition(p->partition, p->upto),
         .offset = p->offset};
+    if (plan->kind == KL_PLAN_PUBLISH) {
+        op.kind = KL_TOPIC_PUBLISH;
+    }
+    return op;
 }
 
 static enum kl_rc give_back(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
@@ -250,9 +254,13 @@ static void move_in_pool(struct kl__run *r) {
     struct kl_topic *t;
     r->rc = kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, r->err);
     if (r->rc == KL_OK) {
-        r->rc = plan->kind == KL_PLAN_NACK                   ? give_back(r, plan, t)
-                : plan->topic->change == KL_TOPIC_DROP_GROUP ? drop_group(r, plan->topic, t)
-                                                             : seek(r, plan->topic, t);
+        if (plan->kind == KL_PLAN_NACK) {
+            r->rc = give_back(r, plan, t);
+        } else if (plan->topic->change == KL_TOPIC_DROP_GROUP) {
+            r->rc = drop_group(r, plan->topic, t);
+        } else {
+            r->rc = seek(r, plan->topic, t);
+        }
         kl_topic_unref(t);
     }
     kl__run_resume(r);
@@ -280,11 +288,17 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
 static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     struct kl_slice acts_for;
     bool only_looks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
-    KL_TRY(r->e->follows && !only_looks ? kl__fail_not_leader(r->e, r->err) : KL_OK);
+    if (r->e->follows && !only_looks) {
+        return kl__fail_not_leader(r->e, r->err);
+    }
     KL_TRY(check_group(r, plan, &acts_for, r->err));
-    return plan->kind == KL_PLAN_CONSUME                                ? kl__run_to_pool(r, consume_in_pool)
-           : plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_PUBLISH ? post_commit(r, plan)
-                                                                        : kl__run_to_pool(r, move_in_pool);
+    if (plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_PUBLISH) {
+        return post_commit(r, plan);
+    }
+    if (plan->kind == KL_PLAN_CONSUME) {
+        return kl__run_to_pool(r, consume_in_pool);
+    }
+    return kl__run_to_pool(r, move_in_pool);
 }
 
 void kl__topic_start(struct kl__run *r) {

@@ -87,7 +87,9 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
-    KL_TRY(r->x->rider != NULL ? r->x->rider->apply(r->x->rider, w, x->matched, err) : KL_OK);
+    if (r->x->rider != NULL) {
+        KL_TRY(r->x->rider->apply(r->x->rider, w, x->matched, err));
+    }
     if (r->once == NULL) {
         return KL_OK;
     }
@@ -143,7 +145,9 @@ static enum kl_rc open_tables(
     struct kl__workspace *ws, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
     struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        KL_TRY(kl__txn_keeps_rows(t) ? kl__workspace_open(ws, t, s->session.user, err) : KL_OK);
+        if (kl__txn_keeps_rows(t)) {
+            KL_TRY(kl__workspace_open(ws, t, s->session.user, err));
+        }
     }
     return kl__is_dml(p) && p->write->query != NULL ? open_tables(ws, s, p->write->query, err) : KL_OK;
 }

@@ -137,14 +137,21 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         return p->kind == KL_PLAN_UNDO ? check_undo(x, err) : KL_OK;
     }
     if (dml && x->read_only) {
-        const char *verb = p->kind == KL_PLAN_INSERT ? "INSERT" : p->kind == KL_PLAN_UPDATE ? "UPDATE" : "DELETE";
+        const char *verb = "DELETE";
+        if (p->kind == KL_PLAN_INSERT) {
+            verb = "INSERT";
+        } else if (p->kind == KL_PLAN_UPDATE) {
+            verb = "UPDATE";
+        }
         return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
     }
     if (p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) {
         x->writes = true;
-        return x->read_only ? kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
-                                  p->kind == KL_PLAN_ACK ? "ACK" : "PUBLISH")
-                            : KL_OK;
+        if (x->read_only) {
+            return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
+                p->kind == KL_PLAN_ACK ? "ACK" : "PUBLISH");
+        }
+        return KL_OK;
     }
     if (p->kind == KL_PLAN_CONSUME || p->kind == KL_PLAN_NACK) {
         kl_fail(

@@ -44,9 +44,10 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
     if (r->e->follows) {
         return kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster");
     }
-    return may_be_done || !kl__open_began_elsewhere(r->e, x->transaction_id)
-               ? KL_E_NOT_FOUND
-               : kl_fail(r->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
+    if (may_be_done || !kl__open_began_elsewhere(r->e, x->transaction_id)) {
+        return KL_E_NOT_FOUND;
+    }
+    return kl_fail(r->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
 }
 
 enum kl_rc kl__run_take_open(struct kl__run *r) {
@@ -59,7 +60,9 @@ enum kl_rc kl__run_take_open(struct kl__run *r) {
         return KL_OK;
     }
     enum kl_rc rc = x->once_key.len > 0 ? kl__once_begin_commit(r) : KL_OK;
-    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
     rc = rc == KL_OK ? kl__open_take(r->e, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
     rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
     if (rc != KL_OK && rc != KL_E_OVERLOADED) {

@@ -44,21 +44,19 @@ void kl__open_start_whole(struct kl__run *r) {
 /* Converts a stale plan or a conflict to KL_E_CONFLICT. Keeps an existing message, which names the definition that
  * another transaction changed. */
 static enum kl_rc explain_lost(enum kl_rc rc, struct kl_err *err) {
-    bool is_lost = rc == KL_E_STALE_PLAN || rc == KL_E_CONFLICT;
-    return is_lost && err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", lost) : is_lost ? KL_E_CONFLICT : rc;
-}
-
-/* To the newest snapshot. What fails here leaves nothing that could go on. */
-static enum kl_rc begin_statement(struct kl__open_txn *t, struct kl_err *err) {
-    kl_err_clear(err);
-    return explain_lost(kl__workspace_begin(t->ws, err), err);
+    if (rc != KL_E_STALE_PLAN && rc != KL_E_CONFLICT) {
+        return rc;
+    }
+    return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", lost) : KL_E_CONFLICT;
 }
 
 /* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. If `locks` is
  * true, also locks the rows that it changed. */
 static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
-    KL_TRY(begin_statement(r->open, err));
+    kl_err_clear(err);
+    /* If the workspace cannot move to the newest snapshot, the transaction cannot continue. */
+    KL_TRY(explain_lost(kl__workspace_begin(ws, err), err));
     struct kl__savepoint before = kl__workspace_save(ws);
     r->snap = kl__workspace_snapshot(ws);
     r->writer = kl__workspace_enter(ws);
@@ -76,7 +74,11 @@ static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks
         kl__locks_end_wait(&r->open->locker);
     }
     rc = rc == KL_OK ? kl__open_charge(r->open, err) : rc;
-    (rc == KL_OK ? kl__workspace_forget : kl__workspace_restore)(ws, &before);
+    if (rc == KL_OK) {
+        kl__workspace_forget(ws, &before);
+    } else {
+        kl__workspace_restore(ws, &before);
+    }
     kl__workspace_pause(ws);
     return rc;
 }

@@ -32,7 +32,9 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
     bool none;
     kl__eval_init(x->run, b, scratch, &ev);
     KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
-    KL_TRY(none ? KL_OK : lock_read(x, p->table, key, err));
+    if (!none) {
+        KL_TRY(lock_read(x, p->table, key, err));
+    }
     enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -148,7 +150,9 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
         return KL_OK;
     case KL_PLAN_SET_CONSTRAINTS:
-        KL_TRY(x->ws != NULL ? kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err) : KL_OK); /* else it only reads */
+        if (x->ws != NULL) { /* without a workspace, the transaction only reads */
+            KL_TRY(kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err));
+        }
         kl__run_message(x->run, 0, "SET CONSTRAINTS");
         return KL_OK;
     case KL_PLAN_SELECT:
@@ -237,7 +241,11 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             return kl_until_fail(KL_E_CANCELLED, err);
         }
         begin_step(x, s);
-        KL_TRY(w != NULL && !kl__writer_may_wait(w) ? run_short(x, s, w, err) : run_timed(x, s, w, q, err));
+        if (w != NULL && !kl__writer_may_wait(w)) {
+            KL_TRY(run_short(x, s, w, err));
+        } else {
+            KL_TRY(run_timed(x, s, w, q, err));
+        }
         if (x->ws != NULL && (s->step != NULL ? s->place + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
             kl__workspace_mark(x->ws, false);
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
@@ -250,7 +258,9 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         }
     }
     r->i = x->to;
-    KL_TRY(x->ws != NULL && r->open == NULL && !x->rollback ? kl__keys_check_deferred(w, &r->ctx, true, err) : KL_OK);
+    if (x->ws != NULL && r->open == NULL && !x->rollback) {
+        KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
+    }
     x->entry.state = x->rollback ? KL__TXN_ROLLING_BACK : KL__TXN_COMMITTING;
     return x->rollback ? KL_E_END : KL_OK;
 }

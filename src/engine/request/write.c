@@ -58,7 +58,12 @@ enum kl_rc kl__write_answer(
     if (p->write->n_returning > 0) {
         return kl__answer_rows(x->returning, p, ws, r->x->sink, err);
     }
-    const char *verb = p->kind == KL_PLAN_INSERT ? "Inserted" : p->kind == KL_PLAN_UPDATE ? "Updated" : "Deleted";
+    const char *verb = "Deleted";
+    if (p->kind == KL_PLAN_INSERT) {
+        verb = "Inserted";
+    } else if (p->kind == KL_PLAN_UPDATE) {
+        verb = "Updated";
+    }
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
@@ -126,7 +131,9 @@ static enum kl_rc run_beside(struct kl__run *r, struct kl__workspace *ws, struct
     if (!kl__plan_holds(kl__workspace_cat(ws), r->write.bound->plan)) {
         return KL_E_STALE_PLAN;
     }
-    KL_TRY(r->write.bound->plan->write->query != NULL ? kl__write_query(r, &r->write, q, err) : KL_OK);
+    if (r->write.bound->plan->write->query != NULL) {
+        KL_TRY(kl__write_query(r, &r->write, q, err));
+    }
     return kl__write_beside(r, ws, &r->write, err);
 }
 

@@ -53,8 +53,11 @@ struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *
 
 void kl__entries_close(struct kl__entries *x) {
     if (x != NULL) {
-        x->cached != NULL ? kl__index_missed(&x->partition, x->index, x->cost)
-                          : kl__rows_missed(&x->partition, x->cost);
+        if (x->cached != NULL) {
+            kl__index_missed(&x->partition, x->index, x->cost);
+        } else {
+            kl__rows_missed(&x->partition, x->cost);
+        }
         kl__index_reader_close(&x->reader);
         kl__cached_partition_release(x->cached);
         kl_iter_free(x->it);
@@ -266,7 +269,11 @@ static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
         kl_buf_clear(&c->span);
         in_place = false;
     }
-    KL_TRY(c->backward ? read_backward(c, in_place, err) : read_forward(c, in_place, err));
+    if (c->backward) {
+        KL_TRY(read_backward(c, in_place, err));
+    } else {
+        KL_TRY(read_forward(c, in_place, err));
+    }
     point_at_keys(c);
     return KL_OK;
 }
@@ -288,7 +295,9 @@ enum kl_rc kl__entries_count(
         if (++*ret == most) {
             break;
         }
-        KL_TRY(*ret % 4096 == 0 && x->partition.until != NULL ? kl_until_check(x->partition.until, err) : KL_OK);
+        if (*ret % 4096 == 0 && x->partition.until != NULL) {
+            KL_TRY(kl_until_check(x->partition.until, err));
+        }
     }
     return kl_iter_status(x->it, err);
 }

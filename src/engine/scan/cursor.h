@@ -51,7 +51,9 @@ enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err);
 /* Returns the next entry in *ret, or KL_E_END. The entry and its key are valid until the next call on this cursor.
  * Returns KL_E_COSTLY if an event loop or writer thread would have to skip too many deleted entries. */
 static inline enum kl_rc kl__cursor_next(struct kl__cursor *c, const struct kl__entry **ret, struct kl_err *err) {
-    KL_TRY(c->i < c->n ? KL_OK : kl__cursor_refill(c, err));
+    if (c->i >= c->n) {
+        KL_TRY(kl__cursor_refill(c, err));
+    }
     *ret = &c->ahead[c->i++];
     return KL_OK;
 }

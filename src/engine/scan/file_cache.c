@@ -99,9 +99,10 @@ struct file {
 
 static int oldest_first(const void *x, const void *y) {
     const struct timespec *a = &((const struct file *)x)->used, *b = &((const struct file *)y)->used;
-    return a->tv_sec != b->tv_sec    ? (a->tv_sec < b->tv_sec ? -1 : 1)
-           : a->tv_nsec < b->tv_nsec ? -1
-                                     : a->tv_nsec > b->tv_nsec;
+    if (a->tv_sec != b->tv_sec) {
+        return a->tv_sec < b->tv_sec ? -1 : 1;
+    }
+    return (a->tv_nsec > b->tv_nsec) - (a->tv_nsec < b->tv_nsec);
 }
 
 static size_t list_files(struct kl__copies *c, DIR *dir, struct file **ret, uint64_t *ret_bytes) {

@@ -223,7 +223,9 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     struct kl_pinned record;
     /* Check leadership before reading the record: on a follower, a commit that references the file may not have been
      * applied yet. */
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
     enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, f->key, &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -270,9 +272,10 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
     for (struct file *f = files; f != NULL; f = f->next) {
         struct kl_err why;
         kl_err_clear(&why);
-        enum kl_rc one = f->storage_id == NULL ? KL_OK
-                         : s->engine->stopping ? KL_E_SHUTTING_DOWN
-                                               : remove_file(s, f, &why);
+        if (f->storage_id == NULL) {
+            continue;
+        }
+        enum kl_rc one = s->engine->stopping ? KL_E_SHUTTING_DOWN : remove_file(s, f, &why);
         if (one == KL_OK) {
             continue;
         }

@@ -11,8 +11,13 @@ static enum kl_rc note_read(struct kl_guarding *g, struct kl_table *t, const str
     struct kl_eval *ev, struct kl_err *err) {
     struct kl_val key[KL_PK_COLS_MAX];
     bool none = false;
-    KL_TRY(path->pk != NULL ? kl_sql_point_key(path->pk, t, ev, key, &none, err) : KL_OK);
-    return none ? KL_OK : g->writer->rests_on(g->writer, t, path->pk != NULL ? key : NULL, err);
+    if (path->pk != NULL) {
+        KL_TRY(kl_sql_point_key(path->pk, t, ev, key, &none, err));
+    }
+    if (none) {
+        return KL_OK;
+    }
+    return g->writer->rests_on(g->writer, t, path->pk != NULL ? key : NULL, err);
 }
 
 /* Opens the table of a policy subquery, bypassing that table's own policies. Records the read if the transaction or the

@@ -44,7 +44,10 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
 /* Evaluates an expression into *ret. Returns KL_E_END if the result is NULL. */
 static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct kl_val *ret) {
     enum kl_rc rc = kl_expr_eval(e, b->ev, ret, b->err);
-    KL_TRY(e->flags & KL_EXPR_SUBQUERY ? kl_guard_hide_cause(rc, b->x->scan->table, b->err) : rc);
+    if (e->flags & KL_EXPR_SUBQUERY) {
+        rc = kl_guard_hide_cause(rc, b->x->scan->table, b->err);
+    }
+    KL_TRY(rc);
     return ret->null ? KL_E_END : KL_OK;
 }
 
@@ -93,7 +96,10 @@ static enum kl_rc encode_equalities(struct builder *b, size_t from, size_t to, s
         const struct kl_val null = kl_val_null(KL_T_NULL);
         bool is_null = b->arm->null_eqs >> i & 1;
         enum kl_rc rc = is_null ? encode_value(b, i + shift, &null) : encode_equal(b, i + shift, b->arm->eq[i]);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_END : rc);
+        if (rc == KL_E_NOT_FOUND) {
+            return KL_E_END;
+        }
+        KL_TRY(rc);
     }
     return KL_OK;
 }
@@ -112,7 +118,9 @@ static enum kl_rc copy_key(struct builder *b, bool above, struct kl_slice *ret) 
         return KL_OK;
     }
     char *bytes = kl_arena_alloc(b->ev->arena, len);
-    KL_TRY(bytes ? KL_OK : kl__scan_no_memory(b->err));
+    if (bytes == NULL) {
+        return kl__scan_no_memory(b->err);
+    }
     memcpy(bytes, b->key.data, len);
     bytes[len - 1] = (char)(bytes[len - 1] + above);
     *ret = kl_slice(bytes, len);
@@ -146,7 +154,10 @@ static enum kl_rc apply_pattern(struct builder *b, size_t col, struct kl_val pat
         len++;
     }
     struct kl_val start = kl_val_text(kl_slice(pattern.s, len));
-    KL_TRY(len > 0 ? encode_value(b, col, &start) : KL_E_NOT_FOUND);
+    if (len == 0) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(encode_value(b, col, &start));
     b->key.len -= TEXT_END_BYTES;
     KL_TRY(raise_from(b, false, r));
     return lower_to(b, true, r);
@@ -189,7 +200,9 @@ static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds)
     for (size_t i = 0; i < n_bounds; i++) {
         const struct kl_access_bound *x = &b->arm->bounds[i];
         enum kl_rc rc = x->op == KL_BOUND_NOT_NULL ? KL_OK : apply_bound(b, n_cols, x, &r.keys);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
         b->x->exact &= rc == KL_OK;
         narrowed |= rc == KL_OK && (x->op != KL_BOUND_NOT_NULL || b->index);
     }
@@ -213,7 +226,9 @@ static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *ke
     for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
         enum kl_rc rc = keys ? encode_value(b, p->n_eq, &keys->in[i]) : encode_equal(b, p->n_eq, p->in[i]);
         rc = rc == KL_OK ? add_value(b) : rc;
-        KL_TRY(rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
     }
     return KL_OK;
 }
@@ -223,7 +238,9 @@ static enum kl_rc add_array(struct builder *b, struct kl_type type) {
     KL_TRY(kl_in_array_elements(b->arm->in_set, b->ev, &set, b->err));
     struct kl_val *vals = KL_ARENA_ARRAY(b->ev->arena, struct kl_val, set->n + 1);
     struct kl_range_values keys = {.in = vals};
-    KL_TRY(vals ? KL_OK : kl__scan_no_memory(b->err));
+    if (vals == NULL) {
+        return kl__scan_no_memory(b->err);
+    }
     for (size_t i = 0; i < set->n; i++) {
         /* skip values that cannot be cast, such as integers too large for the column */
         keys.n_in += kl_val_cast(&set->vals[i], type, KL_CAST_EXPLICIT, b->ev->arena, &vals[keys.n_in], NULL) == KL_OK;
@@ -288,7 +305,9 @@ static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, si
     if (n % SKIP_FREE != 0) {
         return KL_OK;
     }
-    KL_TRY(n == 0 || (n < SKIP_MOST && kl__entries_in_memory(entries)) ? KL_OK : KL_E_DECLINED);
+    if (n > 0 && (n >= SKIP_MOST || !kl__entries_in_memory(entries))) {
+        return KL_E_DECLINED;
+    }
     KL_TRY(kl__entries_count(entries, (struct kl__key_range){.to = upto}, wanted, &found, b->err));
     return kl_eval_pick(b->ev, 8, found == wanted) != 0 ? KL_OK : KL_E_DECLINED;
 }
@@ -305,12 +324,16 @@ static enum kl_rc add_each_value(struct builder *b) {
         kl__cursor_seek(cursor, entries, rest, false);
         KL_TRY(kl__cursor_next(cursor, &first, b->err));
         b->ends[1] = first_column_len(b, first->key);
-        KL_TRY(b->ends[1] <= KL_MIN(first->key.len, (size_t)KL_PK_MAX) ? KL_OK : KL_E_DECLINED);
+        if (b->ends[1] > KL_MIN(first->key.len, (size_t)KL_PK_MAX)) {
+            return KL_E_DECLINED;
+        }
         kl_buf_clear(&b->key);
         kl_buf_append(&b->key, first->key.ptr, b->ends[1]);
         KL_TRY(copy_key(b, true, &rest.from));
         enum kl_rc rc = add_value(b);
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END) {
+            return rc;
+        }
     }
     return KL_OK;
 }
@@ -334,13 +357,24 @@ static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     bool counts;
     b->arm = arm;
     b->index = arm->index_id ? kl_table_index(b->x->scan->table, arm->index_id) : NULL;
-    KL_TRY(arm->index_id && !b->index ? KL_E_STALE_PLAN : KL_OK);
+    if (arm->index_id && !b->index) {
+        return KL_E_STALE_PLAN;
+    }
     KL_TRY(kl_expr_test_row(arm->when, b->ev, &counts, b->err));
-    KL_TRY(counts ? encode_equalities(b, 0, arm->n_eq, 0) : KL_E_END);
-    return arm->n_in > 0          ? add_listed(b, NULL)
-           : kl_access_skips(arm) ? add_skipping(b)
-           : arm->in_set          ? add_set(b)
-                                  : add_bounded(b, arm->n_eq, arm->n_bounds);
+    if (!counts) {
+        return KL_E_END;
+    }
+    KL_TRY(encode_equalities(b, 0, arm->n_eq, 0));
+    if (arm->n_in > 0) {
+        return add_listed(b, NULL);
+    }
+    if (kl_access_skips(arm)) {
+        return add_skipping(b);
+    }
+    if (arm->in_set) {
+        return add_set(b);
+    }
+    return add_bounded(b, arm->n_eq, arm->n_bounds);
 }
 
 static int compare_ranges(const void *a, const void *b) {
@@ -372,7 +406,11 @@ static enum kl_rc move_nulls(struct builder *b) {
         kl_buf_clear(&b->key);
         kl_buf_slice(&b->key, kl_slice(r.keys.from.ptr, r.prefix));
         kl_buf_u8(&b->key, NULL_TAG);
-        KL_TRY(i < n ? raise_from(b, false, &r.keys) : lower_to(b, false, &r.keys));
+        if (i < n) {
+            KL_TRY(raise_from(b, false, &r.keys));
+        } else {
+            KL_TRY(lower_to(b, false, &r.keys));
+        }
         add_range(x, r);
     }
     x->n_ranges -= n;
@@ -390,7 +428,9 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
     x->unbounded = x->unmerged = false;
     for (size_t i = 0; i < KL_MAX(p->n_arms, (size_t)1); i++) {
         enum kl_rc rc = add_arm(&b, p->n_arms > 0 ? &p->arms[i] : p);
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END) {
+            return rc;
+        }
     }
     if (x->n_ranges > 1) {
         join_overlapping(x);

@@ -19,7 +19,10 @@ struct kl__load {
 /* Returns the id under which the cache accumulates the miss cost of a table's rows, an index or a primary key. Tables
  * and indexes share one sequence of small ids, so the primary key uses the complement of the table id. */
 static inline uint32_t kl__missed_id(uint32_t table, bool is_index, uint32_t index) {
-    return !is_index ? table : index != 0 ? index : ~table;
+    if (!is_index) {
+        return table;
+    }
+    return index != 0 ? index : ~table;
 }
 
 /* Sets *ret to the highest _seq that the partition's shard had committed in p->snap. Returns false if the read

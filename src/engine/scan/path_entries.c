@@ -82,7 +82,9 @@ enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev
     x->backward = x->path->backward;
     x->started = false;
     x->at = 0;
-    KL_TRY(kl_access_skips(x->path) ? open_index(x, x->path->index_id) : KL_OK);
+    if (kl_access_skips(x->path)) {
+        KL_TRY(open_index(x, x->path->index_id));
+    }
     KL_TRY(kl__key_ranges(x, ev, err));
     for (size_t i = 0; i < x->n_ranges; i++) {
         KL_TRY(open_index(x, x->ranges[i].index));
@@ -135,7 +137,9 @@ bool kl__path_entries_in_memory(const struct kl__path_entries *x) {
 /* Checks the event loop's limit and the deadline before range number n is read. An IN list can have thousands of
  * values, each of which costs a seek even if it matches nothing. */
 static enum kl_rc check_ranges(const struct kl__path_entries *x, size_t n, struct kl_err *err) {
-    KL_TRY(x->scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : KL_OK);
+    if (x->scan->here && n > KL__HERE_ENTRIES) {
+        return KL_E_COSTLY;
+    }
     return n % 256 == 255 && x->scan->until != NULL ? kl_until_check(x->scan->until, err) : KL_OK;
 }
 
@@ -189,7 +193,9 @@ static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) 
         kl__cursor_seek(&x->merged[i], entries_of(x, x->ranges[i].index), x->ranges[i].keys, x->backward);
         next->range = i;
         enum kl_rc rc = read_entry(&x->merged[i], &x->ranges[i], &next->entry, err);
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END) {
+            return rc;
+        }
         x->heap.n += rc == KL_OK;
     }
     kl__heap_make(&x->heap, x->path);
@@ -204,7 +210,9 @@ static enum kl_rc next_merged(struct kl__path_entries *x, struct kl_err *err) {
     } else if (x->heap.n > 0) {
         struct kl__ranked *top = x->heap.list;
         enum kl_rc rc = read_entry(&x->merged[top->range], &x->ranges[top->range], &top->entry, err);
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END) {
+            return rc;
+        }
         *top = rc == KL_E_END ? x->heap.list[--x->heap.n] : *top;
         kl__heap_sift(&x->heap, x->path, 0);
     }
@@ -227,7 +235,10 @@ enum kl_rc kl__path_entries_next(struct kl__path_entries *x, struct kl_err *err)
                 return rc;
             }
         }
-        KL_TRY(x->at < x->n_ranges ? check_ranges(x, x->at, err) : KL_E_END);
+        if (x->at >= x->n_ranges) {
+            return KL_E_END;
+        }
+        KL_TRY(check_ranges(x, x->at, err));
         const struct kl__path_range *r = &x->ranges[x->backward ? x->n_ranges - 1 - x->at : x->at];
         kl__cursor_seek(&x->cursor, entries_of(x, r->index), r->keys, x->backward);
         x->at++;

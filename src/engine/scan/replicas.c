@@ -91,9 +91,10 @@ static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__o
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
     }
-    enum kl_rc rc = !is_missing(s, f->path) ? KL_OK
-                    : node != 0             ? fetch_from(e, node, s, f, until, err)
-                                            : fetch_from_any(e, s, f, until, err);
+    enum kl_rc rc = KL_OK;
+    if (is_missing(s, f->path)) {
+        rc = node != 0 ? fetch_from(e, node, s, f, until, err) : fetch_from_any(e, s, f, until, err);
+    }
     kl__archive_release(e, f->storage_id, f->path);
     return rc;
 }
@@ -118,9 +119,10 @@ enum kl_rc kl__replica_need(
         return KL_OK;
     }
     KL_TRY(kl__archive_open(e, f->storage_id, &s, err));
-    enum kl_rc rc = has_replicas(e, s) && is_missing(s, f->path)
-                        ? fetch_missing(e, 0, s, f, until != NULL ? until : &stop, err)
-                        : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (has_replicas(e, s) && is_missing(s, f->path)) {
+        rc = fetch_missing(e, 0, s, f, until != NULL ? until : &stop, err);
+    }
     kl__archive_close(e, s);
     return rc;
 }
@@ -156,7 +158,10 @@ enum kl_rc kl__replicas_make(
     name_file(kl__archive_id(s), path, name);
     kl_fail(&why, KL_E_IO, "the others do not answer");
     while (!offer_file(e, name, stop, &has, &why)) {
-        KL_TRY(e->follows ? kl__fail_not_leader(e, err) : kl_until_check(&until, err));
+        if (e->follows) {
+            return kl__fail_not_leader(e, err);
+        }
+        KL_TRY(kl_until_check(&until, err));
         if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
             return kl_fail(err, KL_E_OVERLOADED, "A file of storage '%s' has not reached a majority of the servers: %s",
                 kl__archive_id(s), why.msg);
@@ -281,9 +286,14 @@ static enum kl_rc answer_file(
     if (open_named(ctx, rest, &s, &path, err) != KL_OK) {
         return err->rc = KL_E_EXEC;
     }
-    enum kl_rc rc = kl_slice_eq(question, KL_S("t"))   ? take_replica(ctx, from, s, path, err)
-                    : kl_slice_eq(question, KL_S("r")) ? remove_replica(ctx, s, path, err)
-                                                       : kl_fail(err, KL_E_UNSUPPORTED, "the question is not known");
+    enum kl_rc rc;
+    if (kl_slice_eq(question, KL_S("t"))) {
+        rc = take_replica(ctx, from, s, path, err);
+    } else if (kl_slice_eq(question, KL_S("r"))) {
+        rc = remove_replica(ctx, s, path, err);
+    } else {
+        rc = kl_fail(err, KL_E_UNSUPPORTED, "the question is not known");
+    }
     kl__archive_close(ctx, s);
     return rc;
 }
@@ -299,7 +309,9 @@ static enum kl_rc answer_readers(
     uint64_t index = kl_read_le64(&r), asked_ms = kl_read_le64(&r);
     int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
     int64_t deadline_ns = kl__deadline_in(patience_ms);
-    KL_TRY(r.failed ? kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read") : KL_OK);
+    if (r.failed) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+    }
     if (!kl_cluster_falls_behind(e->cluster)) {
         /* a node with a full disk starts no new reads and needs the space, so it skips this wait */
         KL_TRY(kl__wait_stored(e, index, patience_ms, err));

@@ -68,7 +68,10 @@ static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
     struct kl_val few[32],
         *row = s->table->n_cols <= KL_LEN(few) ? few : kl_arena_alloc(ev.arena, s->table->n_cols * sizeof(*row));
     bool passes = false;
-    KL_TRY(row != NULL ? kl_eval_charge(&ev, GUARD_STEPS, err) : kl__scan_no_memory(err));
+    if (row == NULL) {
+        return kl__scan_no_memory(err);
+    }
+    KL_TRY(kl_eval_charge(&ev, GUARD_STEPS, err));
     for (const struct kl_guard *g = s->guard; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
             if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], ev.arena, &row[g->cols[i]]) != KL_OK) {
@@ -77,8 +80,9 @@ static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
         }
     }
     ev.row = row;
-    KL_TRY(
-        !s->view.head.tombstone || s->view.head.origin_seq != 0 ? kl_guard_test(s->guard, &ev, &passes, err) : KL_OK);
+    if (!s->view.head.tombstone || s->view.head.origin_seq != 0) {
+        KL_TRY(kl_guard_test(s->guard, &ev, &passes, err));
+    }
     kl_arena_rewind(ev.arena, mark);
     return passes ? KL_OK : KL_E_DECLINED;
 }
@@ -113,7 +117,9 @@ enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, 
     if (s->view.head.tombstone && !tombstones) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(s->guard != NULL ? test_guard(s, err) : KL_OK);
+    if (s->guard != NULL) {
+        KL_TRY(test_guard(s, err));
+    }
     s->bytes = bytes;
     return kl__row_source_fill(&s->source, 0, s->source.n_first, row, err);
 }

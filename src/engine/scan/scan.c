@@ -169,13 +169,18 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
     }
     bool has_rows = true;
-    KL_TRY(path->when != NULL ? kl_expr_test_row(path->when, ev, &has_rows, err) : KL_OK);
+    if (path->when != NULL) {
+        KL_TRY(kl_expr_test_row(path->when, ev, &has_rows, err));
+    }
     if (!has_rows) {
         *ret = kl__scan_nothing();
         return KL_OK;
     }
     if (stored && kl_access_reads_entries(path)) {
-        return (path->n_ends > 0 ? open_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
+        if (path->n_ends > 0) {
+            return open_ends(e, scan, path, ev, ret, err);
+        }
+        return kl__scan_ranges(e, scan, path, ev, ret, err);
     }
     struct kl_source *skipping = stored && path->n_others > 0 ? kl__scan_skipping(e, scan, path->others, ev) : NULL;
     if (skipping != NULL) {

@@ -100,7 +100,9 @@ static enum kl_rc find_vector(
         *c = kl__column_cache_get(
             s->partition, s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
     }
-    KL_TRY(*c == NULL ? make_column(b, col, c, err) : KL_OK);
+    if (*c == NULL) {
+        KL_TRY(make_column(b, col, c, err));
+    }
     *ret = &(*c)->vector;
     return KL_OK;
 }

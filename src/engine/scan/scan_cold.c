@@ -43,9 +43,15 @@ static enum kl_rc read_mark(struct cold_scan *s, struct kl_err *err) {
 /* Advances the delete marker iterator to the row's marker, or past it if the row has none. Rows and markers are read in
  * the same order. */
 static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err) {
-    KL_TRY(s->mark < 0 ? read_mark(s, err) : KL_OK);
+    if (s->mark < 0) {
+        KL_TRY(read_mark(s, err));
+    }
     while (s->mark != 0 && (s->backward ? s->mark > seq : s->mark < seq)) {
-        s->backward ? kl_iter_prev(s->marks) : kl_iter_next(s->marks);
+        if (s->backward) {
+            kl_iter_prev(s->marks);
+        } else {
+            kl_iter_next(s->marks);
+        }
         KL_TRY(read_mark(s, err));
     }
     return KL_OK;
@@ -264,7 +270,10 @@ static enum kl_rc open_tiers(
     if (scan->after_seq < watermark) {
         t->parts[backward ? 1 : 0] = kl__scan_archived(p, scan, KL_MIN(upto, watermark));
     }
-    return upto > watermark ? open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]) : KL_OK;
+    if (upto <= watermark) {
+        return KL_OK;
+    }
+    return open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]);
 }
 
 /* Returns true if a cached partition should be read segment by segment. This is the case if segment statistics exclude
@@ -393,7 +402,9 @@ static enum kl_rc count_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     struct count *c = ctx;
     (void)bytes;
     (void)seq;
-    KL_TRY(c->n++ % 4096 == 0 && c->until != NULL ? kl_until_check(c->until, err) : KL_OK);
+    if (c->n++ % 4096 == 0 && c->until != NULL) {
+        KL_TRY(kl_until_check(c->until, err));
+    }
     return c->n < c->most ? KL_OK : KL_E_END;
 }
 

@@ -85,7 +85,10 @@ static bool must_stop(enum kl_rc rc) {
 }
 
 enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err) {
-    KL_TRY(scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(ev, KL_PRICE_ENTRY));
+    if (scan->here && n > KL__HERE_ENTRIES) {
+        return KL_E_COSTLY;
+    }
+    KL_TRY(kl_eval_spend(ev, KL_PRICE_ENTRY));
     return n % 256 == 0 && scan->until != NULL ? kl_until_check(scan->until, err) : KL_OK;
 }
 
@@ -227,14 +230,22 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
     struct kl__heap *h = &s->heap;
     enum kl_rc rc = KL_OK;
     for (h->n = s->listed = 0; h->n < s->list_most && (rc = kl__path_entries_next(&s->own, err)) == KL_OK; h->n++) {
-        KL_TRY(h->n > KL__HERE_ENTRIES && s->scan.here ? KL_E_COSTLY : KL_OK);
-        KL_TRY(h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0 ? KL_E_COSTLY : KL_OK);
-        KL_TRY(h->n % 4096 == 4095 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK);
+        if (h->n > KL__HERE_ENTRIES && s->scan.here) {
+            return KL_E_COSTLY;
+        }
+        if (h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0) {
+            return KL_E_COSTLY;
+        }
+        if (h->n % 4096 == 4095 && s->scan.until != NULL) {
+            KL_TRY(kl_until_check(s->scan.until, err));
+        }
         s->list_most = h->n % 4096 == 4095 && !pay_for_memory(s, h->n) ? h->n + 1 : s->list_most;
         KL_GROW(h->list, h->cap, h->n + 1);
         h->list[h->n].entry = s->own.last;
     }
-    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
     if (h->n > 1) {
         qsort(h->list, h->n, sizeof(*h->list), compare_by_seq);
     }
@@ -247,7 +258,9 @@ static enum kl_rc next_listed(struct range_scan *s, struct kl__entry *ret, struc
         s->list_most = KL_MIN(s->list_most * 4, (size_t)(kl__scan_max_deleted(&s->scan) > 0 ? 1024 : LIST_MAX));
         KL_TRY(fill_list(s, err));
     }
-    KL_TRY(h->n > 0 ? KL_OK : KL_E_END);
+    if (h->n == 0) {
+        return KL_E_END;
+    }
     *ret = h->list[s->own.backward ? h->n - 1 - s->listed : s->listed].entry;
     while (s->listed < h->n && h->list[s->own.backward ? h->n - 1 - s->listed : s->listed].entry.seq == ret->seq) {
         s->listed++;
@@ -261,9 +274,14 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->own.path;
     /* An index-only scan keeps its path: reading entries is cheaper than reading rows, and the caller's result may
      * depend on the entries alone. */
-    struct way w = !s->needs_row || s->own.n_ranges == 0 ? (struct way){.path = p}
-                   : s->ev.dice != NULL                  ? pick_way(s)
-                                                         : cheapest_way(s);
+    struct way w;
+    if (!s->needs_row || s->own.n_ranges == 0) {
+        w = (struct way){.path = p};
+    } else if (s->ev.dice != NULL) {
+        w = pick_way(s);
+    } else {
+        w = cheapest_way(s);
+    }
     kl__note_way(&s->scan, &(struct kl_way){.path = p, .by = w.path, .times = 1});
     if (w.path != p) {
         return read_elsewhere(s, w.path, err);
@@ -274,7 +292,9 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     s->mode = is_union(p) ? LISTING : WALKING;
     s->decide_at = s->needs_row && !is_union(p) ? STRETCH : NEVER;
     s->list_most = LIST_MAX;
-    KL_TRY(is_union(p) ? fill_list(s, err) : KL_OK);
+    if (is_union(p)) {
+        KL_TRY(fill_list(s, err));
+    }
     return s->heap.n == s->list_most ? read_elsewhere(s, NULL, err) : KL_OK;
 }
 
@@ -319,7 +339,11 @@ static void count_safe_way(struct range_scan *s) {
     if (matters && in_memory && kl__path_entries_estimate(&s->own, NEVER, &s->n_own, &ignored) != KL_OK) {
         s->n_own = NEVER;
     }
-    s->count_at = s->walked == 0 ? 2 * STRETCH : in_memory ? NEVER : 4 * s->walked;
+    if (s->walked == 0) {
+        s->count_at = 2 * STRETCH;
+    } else {
+        s->count_at = in_memory ? NEVER : 4 * s->walked;
+    }
 }
 
 /* Reads the remaining rows by the path `w`, sorts them, and switches to SORTED mode. If that fails, the index scan
@@ -327,7 +351,10 @@ static void count_safe_way(struct range_scan *s) {
 static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *err) {
     struct kl__sorting how = {
         .open = open_way, .path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
-    KL_TRY(s->scan.here && w.rows > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(&s->ev, w.price));
+    if (s->scan.here && w.rows > KL__HERE_ENTRIES) {
+        return KL_E_COSTLY;
+    }
+    KL_TRY(kl_eval_spend(&s->ev, w.price));
     struct kl_arena_mark mark = kl_arena_mark(&s->arena);
     enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &how, &s->ev, &s->heap, err);
     rc = rc != KL_OK || pay_for_memory(s, s->heap.n) ? rc : kl__scan_no_memory(err);
@@ -374,7 +401,13 @@ static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     kl__note_way(&s->scan, &(struct kl_way){.path = p, .by = p, .times = 1});
     s->mode = WALKING;
     s->fetch.backward = p->backward;
-    s->decide_at = !is_bet ? NEVER : p->n_others > 0 ? 0 : kl_eval_pick(&s->ev, STRETCH + 1, STRETCH);
+    if (!is_bet) {
+        s->decide_at = NEVER;
+    } else if (p->n_others > 0) {
+        s->decide_at = 0;
+    } else {
+        s->decide_at = kl_eval_pick(&s->ev, STRETCH + 1, STRETCH);
+    }
     s->count_at = p->n_others > 0 ? 0 : 2 * STRETCH;
     return s->own.unmerged ? sort_rest(s, (struct way){.rows = UNKNOWN_ROWS, .price = UNKNOWN_ROWS}, err) : KL_OK;
 }
@@ -395,7 +428,9 @@ static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct
         return next_listed(s, ret, err);
     }
     if (s->mode == SORTED) {
-        KL_TRY(s->heap.n > 0 ? KL_OK : KL_E_END);
+        if (s->heap.n == 0) {
+            return KL_E_END;
+        }
         *ret = s->heap.list[0].entry;
         s->heap.list[0] = s->heap.list[--s->heap.n];
         kl__heap_sift(&s->heap, p, 0);
@@ -415,8 +450,9 @@ static enum kl_rc test_sieve(struct range_scan *s, struct kl_val *row, struct kl
     struct kl_arena_mark mark = kl_arena_mark(&s->arena);
     size_t n_filled = s->base.source.n_first;
     bool passes;
-    KL_TRY(
-        n_filled < sieve->n_slots ? kl__row_source_fill(&s->base.source, n_filled, sieve->n_slots, row, err) : KL_OK);
+    if (n_filled < sieve->n_slots) {
+        KL_TRY(kl__row_source_fill(&s->base.source, n_filled, sieve->n_slots, row, err));
+    }
     s->ev.row = row;
     enum kl_rc rc = kl_expr_test_row(sieve->test, &s->ev, &passes, err);
     s->ev.row = outer;
@@ -457,7 +493,9 @@ static enum kl_rc choose_mode(struct range_scan *s, struct kl_err *err) {
  * requested columns. */
 static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
-    KL_TRY(s->mode == CHOOSING ? choose_mode(s, err) : KL_OK);
+    if (s->mode == CHOOSING) {
+        KL_TRY(choose_mode(s, err));
+    }
     if (s->mode == ELSEWHERE) {
         return s->elsewhere->next(s->elsewhere, row, err);
     }
@@ -487,7 +525,9 @@ static enum kl_rc range_fill(struct kl_source *source, size_t from, size_t to, s
 
 static enum kl_rc range_batch(struct kl_source *source, struct kl_row_batch **ret, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
-    KL_TRY(s->mode == CHOOSING ? choose_mode(s, err) : KL_OK);
+    if (s->mode == CHOOSING) {
+        KL_TRY(choose_mode(s, err));
+    }
     bool can = s->elsewhere != NULL && s->elsewhere->batch != NULL;
     return can ? s->elsewhere->batch(s->elsewhere, ret, err) : KL_E_DECLINED;
 }
@@ -497,7 +537,11 @@ static enum kl_rc range_batch(struct kl_source *source, struct kl_row_batch **re
 static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     bool in_memory = kl__path_entries_in_memory(&s->own);
-    uint64_t most = !s->scan.here ? NEVER : KL__HERE_ENTRIES * (uint64_t)(!in_memory ? 1 : n == NEVER ? 512 : 16);
+    uint64_t most = NEVER;
+    if (s->scan.here) {
+        uint64_t cached_factor = n == NEVER ? 512 : 16;
+        most = KL__HERE_ENTRIES * (in_memory ? cached_factor : 1);
+    }
     *ret = 0;
     if (!s->own.exact || s->mode != CHOOSING || (n != NEVER && !has_order(s->own.path))) {
         return KL_OK;
@@ -507,14 +551,20 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
         KL_TRY(kl__path_entries_count(&s->own, most, ret, err));
         s->mode = SORTED; /* the heap is empty, so next() returns KL_E_END */
         kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .counted = *ret});
-        return *ret == most ? KL_E_COSTLY : kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
+        if (*ret == most) {
+            return KL_E_COSTLY;
+        }
+        return kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
     }
     enum kl_rc rc = n > most ? KL_E_COSTLY : KL_OK;
     while (rc == KL_OK && *ret < n && (rc = kl__path_entries_next(&s->own, err)) == KL_OK) {
         rc = ++*ret % 4096 == 0 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK;
     }
     kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .counted = *ret});
-    return rc == KL_OK || rc == KL_E_END ? kl_eval_spend(&s->ev, *ret / (in_memory ? 4 : 1)) : rc;
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
+    return kl_eval_spend(&s->ev, *ret / (in_memory ? 4 : 1));
 }
 
 /* ---- opening ---- */

@@ -41,7 +41,10 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
     }
     struct kl_slice bytes = s->cached || s->pinned || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
     enum kl_rc rc = kl__row_source_take(&s->base, bytes, s->seq, false, row, err);
-    return rc == KL_E_NOT_FOUND ? kl__scan_corrupt(s->base.table, s->seq, err) : rc == KL_E_DECLINED ? KL_E_END : rc;
+    if (rc == KL_E_NOT_FOUND) {
+        return kl__scan_corrupt(s->base.table, s->seq, err);
+    }
+    return rc == KL_E_DECLINED ? KL_E_END : rc;
 }
 
 static void point_close(struct kl_source *source) {
@@ -123,7 +126,9 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
         KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &partition, err));
         bool ok = kl__place_decode(partition.value, &s->seq);
         kl_pinned_release(&partition);
-        KL_TRY(ok ? KL_OK : damaged_entry(scan->table, err));
+        if (!ok) {
+            return damaged_entry(scan->table, err);
+        }
         if (!s->needs_row || get_cached(e, scan, s)) {
             s->found = true;
             return KL_OK;
@@ -225,7 +230,9 @@ static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, str
     if (r->entries == NULL) {
         r->entries = kl__entries_open(r->engine, &r->scan, 0);
         kl__fetch_init(&r->fetch, r->engine, &r->scan);
-        KL_TRY(s->needs_row && !kl__entries_in_memory(r->entries) ? kl__fetch_open(&r->fetch, &r->scan, err) : KL_OK);
+        if (s->needs_row && !kl__entries_in_memory(r->entries)) {
+            KL_TRY(kl__fetch_open(&r->fetch, &r->scan, err));
+        }
     }
     enum kl_rc rc = kl_pk_encode(key, s->base.table->n_pk, &pk, NULL);
     rc = rc == KL_OK ? kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err) : KL_E_NOT_FOUND;
@@ -234,7 +241,10 @@ static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, str
     }
     if (s->needs_row && entry.row.ptr == NULL) {
         rc = kl__fetch_row(&r->fetch, entry.seq, &entry.row, err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? damaged_entry(s->base.table, err) : rc);
+        if (rc == KL_E_NOT_FOUND) {
+            return damaged_entry(s->base.table, err);
+        }
+        KL_TRY(rc);
     }
     s->seq = entry.seq;
     s->row.value = entry.row;

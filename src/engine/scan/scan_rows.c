@@ -32,7 +32,11 @@ void kl__iter_before(struct kl_iter *it, struct kl_slice key) {
 static void seek_start(struct row_scan *s, struct kl_slice partition) {
     int64_t at = s->newest_first ? s->upto : s->after;
     if (at <= 0) {
-        s->newest_first ? kl_iter_seek_last(s->it) : kl_iter_seek_first(s->it);
+        if (s->newest_first) {
+            kl_iter_seek_last(s->it);
+        } else {
+            kl_iter_seek_first(s->it);
+        }
         return;
     }
     struct kl_key key;
@@ -95,7 +99,9 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
             return KL_E_END;
         }
         struct kl_slice bytes = kl_iter_value(s->it);
-        KL_TRY(s->tombstones ? complete_tombstone(s, seq, &bytes, err) : KL_OK);
+        if (s->tombstones) {
+            KL_TRY(complete_tombstone(s, seq, &bytes, err));
+        }
         enum kl_rc rc = kl__row_source_take(&s->base, bytes, seq, s->tombstones, row, err);
         if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
             return rc;

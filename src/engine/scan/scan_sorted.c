@@ -32,7 +32,11 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     const struct kl_val *cols = c->ev->row + c->first;
     char room[KL_PK_MAX + 1];
     struct kl_buf key = kl_buf_on(room, sizeof(room));
-    KL_TRY(p->index_id ? kl_index_encode(cols, c->n_cols, &key, err) : kl_pk_encode(cols, c->n_cols, &key, err));
+    if (p->index_id) {
+        KL_TRY(kl_index_encode(cols, c->n_cols, &key, err));
+    } else {
+        KL_TRY(kl_pk_encode(cols, c->n_cols, &key, err));
+    }
     struct kl__entry entry = {.key = kl_buf_view(&key), .seq = cols[c->n_cols].i};
     if (c->how->after != NULL && !kl__comes_before(p, c->how->after, &entry)) {
         return KL_OK;
@@ -83,7 +87,9 @@ enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_scan narrow = *scan;
     narrow.n_slots = c.first + c.n_cols + 1;
     int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, narrow.n_slots);
-    KL_TRY(slots != NULL ? KL_OK : kl__scan_no_memory(err));
+    if (slots == NULL) {
+        return kl__scan_no_memory(err);
+    }
     for (size_t i = 0; i + 1 < narrow.n_slots; i++) {
         slots[i] = i < c.first ? p->sieve->slots[i] : (int16_t)cols[i - c.first];
     }

@@ -40,10 +40,10 @@ enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, str
     if (rc == KL_OK) {
         return KL_OK;
     }
-    return rc == KL_E_CORRUPT
-               ? kl_fail(err, rc, "the record of a segment of table %s is damaged", p->table->qualified.ptr)
-               : kl_fail(
-                     err, rc, "the segments of table %s do not fit into the query's memory", p->table->qualified.ptr);
+    if (rc == KL_E_CORRUPT) {
+        return kl_fail(err, rc, "the record of a segment of table %s is damaged", p->table->qualified.ptr);
+    }
+    return kl_fail(err, rc, "the segments of table %s do not fit into the query's memory", p->table->qualified.ptr);
 }
 
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {

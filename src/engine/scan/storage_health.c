@@ -74,9 +74,10 @@ static enum kl_rc try_storage(
         const char *base = kl__storage_base(e, s);
         snprintf(inside, sizeof(inside), "%s/.", base); /* "/." makes the check fail for a regular file */
         if (access(inside, R_OK | W_OK | X_OK) != 0) {
-            return errno == ENOENT && !has_archived(e, cat, s->id)
-                       ? KL_OK
-                       : kl_fail(err, KL_E_IO, "the folder %s cannot be used: %s", base, strerror(errno));
+            if (errno == ENOENT && !has_archived(e, cat, s->id)) {
+                return KL_OK;
+            }
+            return kl_fail(err, KL_E_IO, "the folder %s cannot be used: %s", base, strerror(errno));
         }
     }
     KL_TRY(kl__archive_open(e, s->id, &open, err));

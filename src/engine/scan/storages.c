@@ -263,10 +263,11 @@ enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table 
     if (out->len > 0 && out->data[out->len - 1] != '/') {
         kl_buf_putc(out, '/');
     }
-    return out->failed
-               ? kl_fail(err, KL_E_TOO_LARGE, "the path of an archived file of table %s is too long for storage '%s'",
-                     t->qualified.ptr, s->id)
-               : KL_OK;
+    if (out->failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the path of an archived file of table %s is too long for storage '%s'",
+            t->qualified.ptr, s->id);
+    }
+    return KL_OK;
 }
 
 void kl__manifest_beside(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {

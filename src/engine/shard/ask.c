@@ -69,9 +69,10 @@ static enum kl_rc ask_once(struct kl_engine *e, const struct kl_peer_source *kin
     if (!e->follows) {
         return kind->answer(e, s.members[0].node, "", text, answer, err);
     }
-    return s.leader != 0 && s.leader != s.members[0].node
-               ? ask(e, kind, (struct kl_peer_question){.node = s.leader, .text = text}, LEADER_MS, answer, err)
-               : KL_E_NOT_LEADER;
+    if (s.leader == 0 || s.leader == s.members[0].node) {
+        return KL_E_NOT_LEADER;
+    }
+    return ask(e, kind, (struct kl_peer_question){.node = s.leader, .text = text}, LEADER_MS, answer, err);
 }
 
 static bool is_for_next_leader(enum kl_rc rc) {

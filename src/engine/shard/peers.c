@@ -77,7 +77,9 @@ static enum kl_rc answer_index(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
     (void)from, (void)rest, (void)question;
-    KL_TRY(kl_cluster_may_read(e->cluster) ? KL_OK : kl__fail_not_leader(e, err));
+    if (!kl_cluster_may_read(e->cluster)) {
+        return kl__fail_not_leader(e, err);
+    }
     kl_buf_le64(answer, kl__stored_index(e));
     return KL_OK;
 }
@@ -100,7 +102,10 @@ enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
     kl_reader_init(&r, kl_buf_view(&answer));
     uint64_t index = kl_read_le64(&r);
     kl_buf_deinit(&answer);
-    KL_TRY(rc == KL_OK && r.failed ? kl_fail(err, KL_E_IO, "the leader's answer cannot be read") : rc);
+    KL_TRY(rc);
+    if (r.failed) {
+        return kl_fail(err, KL_E_IO, "the leader's answer cannot be read");
+    }
     /* The index is 0 if the leader has data from a standalone server but no log entry yet. An empty store does not have
      * that data, so wait for at least the first entry. */
     return kl__wait_stored(e, KL_MAX(index, (uint64_t)1), CURRENT_MS, err);

@@ -130,14 +130,6 @@ int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns) {
 
 /* ---- event loop state ---- */
 
-static void add_loop(struct kl_engine_loop *l) {
-    struct kl_engine *e = l->engine;
-    pthread_mutex_lock(&e->loops_lock);
-    l->next = e->loops;
-    e->loops = l;
-    pthread_mutex_unlock(&e->loops_lock);
-}
-
 static void remove_loop(struct kl_engine_loop *l) {
     struct kl_engine *e = l->engine;
     pthread_mutex_lock(&e->loops_lock);
@@ -158,7 +150,10 @@ struct kl_engine_loop *kl_engine_loop_new(struct kl_engine *e, struct kl_loop *l
     l->cache = kl_plan_cache_new(e->o.plan_cache_entries);
     kl_arena_init(&l->scratch, (size_t)64 << 20);
     l->rows = kl__row_cache_new(e->o.row_cache_bytes / KL_MAX(1u, kl_cpu_count()));
-    add_loop(l);
+    pthread_mutex_lock(&e->loops_lock);
+    l->next = e->loops;
+    e->loops = l;
+    pthread_mutex_unlock(&e->loops_lock);
     return l;
 }
 

@@ -135,7 +135,11 @@ void kl__relay_finish(struct kl_engine *e) {
     kl_cluster_state(in->cluster, &state);
     pthread_mutex_lock(&in->lock);
     for (int64_t left; is_heard(&state, in->source) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
-        in->waiting != NULL ? apply_waiting(in) : kl__relay_wait_ms(&in->changed, &in->lock, left);
+        if (in->waiting != NULL) {
+            apply_waiting(in);
+        } else {
+            kl__relay_wait_ms(&in->changed, &in->lock, left);
+        }
     }
     pthread_mutex_unlock(&in->lock);
 }
@@ -193,7 +197,11 @@ static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     struct kl_buf text = kl_buf_on(room, sizeof(room));
     struct kl_reader r;
     kl_buf_le64(&text, s->id);
-    kl_buf_u8(&text, !s->begun ? KL__RELAY_FIRST : s->whole ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING);
+    uint8_t stage = KL__RELAY_FIRST;
+    if (s->begun) {
+        stage = s->whole ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING;
+    }
+    kl_buf_u8(&text, stage);
     kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
     const struct kl_until until = {kl_clock_mono_ns() + ANSWER_MS * INT64_C(1000000), &s->in->stopped};
     const struct kl_peer_question q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};

@@ -59,9 +59,10 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
 /* Rows of STREAM tables are not in the log, so they have their own cursor. It is at least 1, because a scan treats 0 as
  * no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
-    return e->cluster == NULL        ? kl_snowflake_next(e->o.ids)
-           : type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->stream_seq, 1)
-                                     : e->last_seq;
+    if (e->cluster == NULL) {
+        return kl_snowflake_next(e->o.ids);
+    }
+    return type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->stream_seq, 1) : e->last_seq;
 }
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {

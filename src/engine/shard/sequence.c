@@ -149,7 +149,9 @@ static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref
     const struct kl_sequence *s = &ref->column->def.sequence;
     uint32_t column = __builtin_bswap32(ref->column->id);
     struct kl_key k;
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
     kl_key_partition(&k, &ref->scope, ref->table->id);
     k.data[k.len] = 's';
     memcpy(k.data + k.len + 1, &column, sizeof(column));
@@ -167,7 +169,9 @@ static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref
         memcpy(c->key, k.data, k.len);
         kl_map_put(&e->counters->map, name, c);
     }
-    KL_TRY(c->first_id != e->first_id ? load(e, c, s, err) : KL_OK);
+    if (c->first_id != e->first_id) {
+        KL_TRY(load(e, c, s, err));
+    }
     c->used_ns = kl_clock_mono_ns();
     hold(held, c);
     *ret = c;

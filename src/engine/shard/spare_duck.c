@@ -48,7 +48,9 @@ void kl__spare_duck_want(struct kl_engine *e) {
 enum kl_rc kl__spare_duck_take(struct kl_engine *e, struct kl_duck **ret, struct kl_err *err) {
     const struct kl_duck_options o = kl__duck_options(e);
     *ret = atomic_exchange(&e->spare_duck, NULL);
-    KL_TRY(*ret == NULL ? kl_duck_new(&o, ret, err) : KL_OK);
+    if (*ret == NULL) {
+        KL_TRY(kl_duck_new(&o, ret, err));
+    }
     kl__spare_duck_want(e);
     return KL_OK;
 }

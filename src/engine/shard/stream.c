@@ -309,7 +309,11 @@ static size_t first_from(const struct kl__ring *p, int64_t seq) {
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        kl__ring_at(p, mid)->seq < seq ? (lo = mid + 1) : (hi = mid);
+        if (kl__ring_at(p, mid)->seq < seq) {
+            lo = mid + 1;
+        } else {
+            hi = mid;
+        }
     }
     return lo;
 }
@@ -384,8 +388,16 @@ static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct 
         of.seq = rows[i].seq;
         of.new_row = rows[i].bytes;
         of.op = same != NULL || old != NULL ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
-        of.prev_seq = same != NULL ? same->seq : old != NULL ? old->seq : 0;
-        of.old_row = same != NULL ? same->bytes : old != NULL ? kl_slice(old->bytes, old->len) : KL_SLICE_NONE;
+        if (same != NULL) {
+            of.prev_seq = same->seq;
+            of.old_row = same->bytes;
+        } else if (old != NULL) {
+            of.prev_seq = old->seq;
+            of.old_row = kl_slice(old->bytes, old->len);
+        } else {
+            of.prev_seq = 0;
+            of.old_row = KL_SLICE_NONE;
+        }
         if (x->steps != NULL) {
             rc = kl_publisher_test(w->publisher, &of, &w->drain, x->steps, err);
         }

@@ -292,7 +292,11 @@ void kl__key_changing(struct kl__writer *w, struct kl_slice key) {
 
 void kl__keys_changing(struct kl__writer *w, bool begin) {
     for (size_t i = 0; i < w->n_changing; i++) {
-        (begin ? kl__key_change_begin : kl__key_change_end)(w->engine->key_stamps, w->changing[i]);
+        if (begin) {
+            kl__key_change_begin(w->engine->key_stamps, w->changing[i]);
+        } else {
+            kl__key_change_end(w->engine->key_stamps, w->changing[i]);
+        }
     }
 }
 
@@ -785,7 +789,10 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
 enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
     /* The default is low because all writers share one log. With more writers, a commit usually has to wait for another
      * writer's sync first. */
-    unsigned want = e->follows ? 1 : e->o.writers > 0 ? e->o.writers : kl_cpu_count() / 4;
+    unsigned want = 1;
+    if (!e->follows) {
+        want = e->o.writers > 0 ? e->o.writers : kl_cpu_count() / 4;
+    }
     want = KL_MAX(1, KL_MIN(want, KL_MIN(e->n_shards, 64)));
     e->writers = kl_xcalloc(want, sizeof(*e->writers));
     e->commit_counts = kl_xcalloc(want, sizeof(*e->commit_counts));

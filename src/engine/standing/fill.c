@@ -132,7 +132,9 @@ static enum kl_rc add_row(struct fill *f, const struct kl_val *vals, struct kl_a
     kl_buf_lstr(&f->chunk, kl_buf_view(&slots));
     bool failed = slots.failed || f->chunk.failed;
     kl_buf_deinit(&slots);
-    KL_TRY(failed ? kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query") : KL_OK);
+    if (failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
+    }
     return f->chunk.len >= CHUNK_BYTES ? send_chunk(f, err) : KL_OK;
 }
 
@@ -231,7 +233,9 @@ static enum kl_rc apply_entries(struct kl__cmd *c, struct kl__writer *w, struct 
     struct kl__standing_key prefix;
     int64_t end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
     enum kl_rc rc;
-    KL_TRY(f->query != NULL ? check_query(f, w, &c->err) : KL_OK);
+    if (f->query != NULL) {
+        KL_TRY(check_query(f, w, &c->err));
+    }
     kl__standing_state_key(&prefix, &f->scope, f->id, 0, KL_SLICE_NONE);
     while ((rc = find_entry(f, w, kl__standing_key_view(&prefix), &c->err)) == KL_OK && f->from.len > 0) {
         struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
@@ -318,7 +322,9 @@ static enum kl_rc apply_storing(struct kl__cmd *c, struct kl__writer *w, struct 
         bool is_new = q->stamp != q->d.stamp;
         d.has_failed = q->has_failed;
         d.stamp = is_new ? q->stamp : d.stamp;
-        d.table_id = !is_new ? d.table_id : t != NULL ? t->id : 0;
+        if (is_new) {
+            d.table_id = t != NULL ? t->id : 0;
+        }
         d.table_version = is_new && t != NULL ? t->version : d.table_version;
         kl__standing_definition_put(w->engine, s->batch, &d);
     }
@@ -361,12 +367,18 @@ static enum kl_rc fill_all(struct fill *f, struct kl_err *err) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     const struct kl_scope scope = kl__standing_scope(e, q->d.user);
     bool is_for_all = q->d.user.len == 0, has_one_scope = !is_for_all || (t != NULL && t->type == KL_TABLE_SHARED);
-    KL_TRY(q->needs_barrier ? pass_writers(f, err) : KL_OK);
-    if (t != NULL) {
-        KL_TRY(has_one_scope ? fill_partition(f, &scope, err) : kl__each_partition(e, t->id, fill_partition, f, err));
+    if (q->needs_barrier) {
+        KL_TRY(pass_writers(f, err));
+    }
+    if (t != NULL && has_one_scope) {
+        KL_TRY(fill_partition(f, &scope, err));
+    } else if (t != NULL) {
+        KL_TRY(kl__each_partition(e, t->id, fill_partition, f, err));
     }
     q->is_counted = true;
-    KL_TRY(q->is_grouped ? pass_writers(f, err) : KL_OK);
+    if (q->is_grouped) {
+        KL_TRY(pass_writers(f, err));
+    }
     if (q->is_grouped && has_one_scope && kl_standing_n_keys(q->bound.plan) == 0) {
         f->scope = scope;
         KL_TRY(run_step(f, apply_only_group, err));

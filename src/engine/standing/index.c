@@ -211,7 +211,9 @@ enum kl_rc kl__standing_index_find(const struct kl__standing_index *x, const str
             key.hash = v.null ? 0 : mix_value(key.hash, &v);
         }
         const struct kl_intervals *bucket = v.null ? NULL : kl_map_get(&x->buckets, kl_slice(&key, sizeof(key)));
-        KL_TRY(bucket != NULL && c->bounded >= 0 ? kl_table_get(t, row, (unsigned)c->bounded, arena, &v) : KL_OK);
+        if (bucket != NULL && c->bounded >= 0) {
+            KL_TRY(kl_table_get(t, row, (unsigned)c->bounded, arena, &v));
+        }
         if (bucket != NULL && !v.null) {
             kl_intervals_find(bucket, c->bounded >= 0 ? kl_value_order(&v) : 0, add_found, out);
         }

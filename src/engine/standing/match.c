@@ -116,15 +116,19 @@ static enum kl_rc match_query(
     if (!view->head.tombstone) {
         struct kl_val *slots = KL_ARENA_ARRAY(arena, struct kl_val, p->select->n_slots + 1);
         row.slots = slots;
-        KL_TRY(slots == NULL ? KL_E_NOMEM
-                             : kl__fill_slots(p->table, view, p->select->slots, p->select->n_slots, arena, slots));
+        if (slots == NULL) {
+            return KL_E_NOMEM;
+        }
+        KL_TRY(kl__fill_slots(p->table, view, p->select->slots, p->select->n_slots, arena, slots));
     }
     if (is_new && (row.slots == NULL || kl__standing_is_outside(q, row.slots, arena, &m->work.steps))) {
         return KL_OK;
     }
     for (size_t i = 0; i < p->table->n_pk; i++) {
         KL_TRY(kl_table_get(p->table, view, p->table->pk[i], arena, &pk[i]));
-        KL_TRY(pk[i].null ? KL_E_TYPE : KL_OK);
+        if (pk[i].null) {
+            return KL_E_TYPE;
+        }
     }
     KL_TRY(kl__standing_name_row(p->table, pk, arena, &row, m->work.err));
     return kl__standing_reconcile(&m->work, q, &row);

@@ -72,14 +72,20 @@ static void put_key_text(const struct kl_val *vals, const char *const *names, si
         return;
     }
     for (size_t i = 0; i < n; i++) {
-        kl_buf_putc(out, i > 0 ? ',' : names != NULL ? '{' : '[');
+        if (i > 0) {
+            kl_buf_putc(out, ',');
+        } else {
+            kl_buf_putc(out, names != NULL ? '{' : '[');
+        }
         if (names != NULL) {
             kl_json_str(out, kl_slice_str(names[i]));
             kl_buf_putc(out, ':');
         }
         kl_val_to_json(&vals[i], out);
     }
-    kl_buf_puts(out, n == 0 ? "" : names != NULL ? "}" : "]");
+    if (n > 0) {
+        kl_buf_putc(out, names != NULL ? '}' : ']');
+    }
 }
 
 enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
@@ -94,7 +100,10 @@ enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *
     put_key_text(pk, names, t->n_pk, &b);
     struct kl_slice both = b.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&b));
     kl_buf_deinit(&b);
-    KL_TRY(rc == KL_OK && both.ptr == NULL ? no_room(err) : rc);
+    KL_TRY(rc);
+    if (both.ptr == NULL) {
+        return no_room(err);
+    }
     ret->pk = kl_slice(both.ptr, len);
     ret->key = kl_slice_from(both, len);
     return KL_OK;
@@ -141,7 +150,9 @@ static enum kl_rc write_item(struct item *it) {
         return KL_OK;
     }
     kl__standing_entry_encode(en, &x->text);
-    KL_TRY(x->text.failed ? no_room(x->err) : KL_OK);
+    if (x->text.failed) {
+        return no_room(x->err);
+    }
     if (!kl_slice_eq(kl_buf_view(&x->text), it->stored)) {
         kl_batch_put(batch_of(x), KL_CF_DEAD, key, kl_buf_view(&x->text));
     }
@@ -245,7 +256,9 @@ static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_s
         kl__standing_state_key(&group->key, &x->scope, group->q->d.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
     }
     kl_buf_clear(&x->text);
-    KL_TRY(rc == KL_OK ? KL_OK : KL_E_DECLINED);
+    if (rc != KL_OK) {
+        return KL_E_DECLINED;
+    }
     put_key_text(keys, NULL, n, &x->text);
     return keep_text(x, ret_key);
 }
@@ -261,14 +274,19 @@ static enum kl_rc count_row(
     struct kl_slice key;
     struct kl_standing_sum *sums = KL_ARENA_ARRAY(ev->arena, struct kl_standing_sum, p->select->n_aggs + 1);
     charge_steps(&x->steps, q, ev->steps);
-    KL_TRY(sums != NULL ? name_group(&group, ev, &key, why) : no_room(x->err));
+    if (sums == NULL) {
+        return no_room(x->err);
+    }
+    KL_TRY(name_group(&group, ev, &key, why));
     KL_TRY(read_item(&group));
     adopt_item(&group);
     if (en->values.len > 0 && !kl__standing_sums_decode(en->values, sums, p->select->n_aggs)) {
         kl_fail(why, KL_E_CORRUPT, "the sums of its group are damaged: drop the query, and add it again");
         return KL_E_DECLINED;
     }
-    KL_TRY(sign == 0 || kl_standing_count(p, ev, sign, sums, why) == KL_OK ? KL_OK : KL_E_DECLINED);
+    if (sign != 0 && kl_standing_count(p, ev, sign, sums, why) != KL_OK) {
+        return KL_E_DECLINED;
+    }
     en->rows += (uint64_t)(int64_t)sign;
     en->key = en->told.len > 0 ? en->key : key;
     en->current = KL_SLICE_NONE;
@@ -277,7 +295,9 @@ static enum kl_rc count_row(
     if (en->rows > 0 || kl_standing_n_keys(p) == 0) {
         bool passes = false;
         enum kl_rc failure = kl_standing_having(p, ev, sums, &passes, why);
-        KL_TRY(passes || failure != KL_OK ? make_columns(&group, ev, failure, why, &en->current) : KL_OK);
+        if (passes || failure != KL_OK) {
+            KL_TRY(make_columns(&group, ev, failure, why, &en->current));
+        }
     }
     touch_group(&group);
     return write_item(&group);
@@ -366,7 +386,9 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
     if (was_counted) {
         KL_TRY(read_slots(it, &ev.row));
         enum kl_rc rc = count_row(x, q, &ev, -1, &why);
-        KL_TRY(rc == KL_E_DECLINED ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_DECLINED) {
+            return rc;
+        }
         charge_steps(&x->steps, q, &steps);
     }
     ev.row = slots;
@@ -380,10 +402,14 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
     }
     if (failure == KL_OK && matches && q->is_grouped) {
         failure = count_row(x, q, &ev, 1, &why);
-        KL_TRY(failure == KL_E_DECLINED ? KL_OK : failure);
+        if (failure != KL_OK && failure != KL_E_DECLINED) {
+            return failure;
+        }
         en->rows = failure == KL_OK;
     }
-    KL_TRY(failure != KL_OK || (matches && !q->is_grouped) ? make_columns(it, &ev, failure, &why, &columns) : KL_OK);
+    if (failure != KL_OK || (matches && !q->is_grouped)) {
+        KL_TRY(make_columns(it, &ev, failure, &why, &columns));
+    }
     charge_steps(&x->steps, q, &steps);
     it->has_turned |= was_counted != (en->rows > 0);
     if (en->rows > 0 || en->due_us != 0) {
@@ -428,14 +454,18 @@ static enum kl_rc update_row(
     struct kl__standing_entry *en = &it->entry;
     struct kl__standing_key clock;
     int64_t now_us = 0;
-    KL_TRY(it->q->is_timed ? read_clock(it, &clock, &now_us) : KL_OK);
+    if (it->q->is_timed) {
+        KL_TRY(read_clock(it, &clock, &now_us));
+    }
     now_us = KL_MAX(now_us, until_us);
     while (en->due_us != 0 && en->due_us <= now_us) {
         const struct kl_val *slots;
         KL_TRY(read_slots(it, &slots));
         KL_TRY(advance_row(it, en->key, slots, en->due_us));
     }
-    KL_TRY(row != NULL ? advance_row(it, row->key, row->slots, now_us) : KL_OK);
+    if (row != NULL) {
+        KL_TRY(advance_row(it, row->key, row->slots, now_us));
+    }
     if (it->q->is_timed && it->has_turned) {
         kl_buf_le64(&x->text, (uint64_t)now_us);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&clock), kl_buf_view(&x->text));

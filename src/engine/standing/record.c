@@ -221,9 +221,12 @@ struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slic
     kl_reader_init(&r, bytes);
     for (size_t i = 0; ok && i < p->select->n_slots; i++) {
         int col = p->select->slots[i];
-        struct kl_type type = col >= 0            ? p->table->cols[col].type
-                              : col == KL_COL_SEQ ? KL_TYPE(BIGINT)
-                                                  : KL_TYPE(BOOLEAN);
+        struct kl_type type = KL_TYPE(BOOLEAN);
+        if (col >= 0) {
+            type = p->table->cols[col].type;
+        } else if (col == KL_COL_SEQ) {
+            type = KL_TYPE(BIGINT);
+        }
         struct kl_val v = kl_val_null(type.id);
         ok = kl_read_u8(&r) == 0 || kl_val_decode(&r, type, &v);
         slots[i] = v;

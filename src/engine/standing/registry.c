@@ -277,8 +277,10 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
         return;
     }
     const struct kl__standing_known of_old = old != NULL ? known_of(old) : (struct kl__standing_known){0};
-    struct kl__standing_query *q =
-        record.ptr != NULL ? new_query(s, key, record, cat, known != NULL ? known : &of_old) : NULL;
+    struct kl__standing_query *q = NULL;
+    if (record.ptr != NULL) {
+        q = new_query(s, key, record, cat, known != NULL ? known : &of_old);
+    }
     if (old != NULL && q != NULL && q->d.id == old->d.id) {
         q->has_failed |= old->has_failed;
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
@@ -579,8 +581,12 @@ enum kl_rc kl__standing_each(
     pthread_rwlock_unlock(&s->lock);
     for (size_t i = 0; rc == KL_OK && i < list.n; i++) {
         const struct kl__standing_query *q = list.at[i];
-        const char *state = q->error != NULL ? "broken" : q->is_current && !q->is_behind ? "current" : "catching up";
-        const char *error = q->error != NULL ? q->error : q->has_failed ? failed : "";
+        const char *state = q->is_current && !q->is_behind ? "current" : "catching up";
+        const char *error = q->has_failed ? failed : "";
+        if (q->error != NULL) {
+            state = "broken";
+            error = q->error;
+        }
         if (q->topic != NULL) {
             const struct kl_val row[] = {kl_val_text(q->topic->qualified), kl_val_text(q->d.name),
                 kl__text_or_null(q->d.user), kl_val_text(q->d.text), kl_val_text(q->d.ns),

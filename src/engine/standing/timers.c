@@ -49,8 +49,11 @@ static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int
         kl_iter_seek(it, kl__standing_key_view(&from));
         bool found = kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl__standing_key_view(&to)) < 0;
         kl_buf_clear(at);
-        kl_buf_slice(
-            at, kl_slice_from(found ? kl_iter_key(it) : kl__standing_key_view(later ? &from : &to), prefix.len));
+        if (found) {
+            kl_buf_slice(at, kl_slice_from(kl_iter_key(it), prefix.len));
+        } else {
+            kl_buf_slice(at, kl_slice_from(kl__standing_key_view(later ? &from : &to), prefix.len));
+        }
         rc = kl_iter_end(it, KL_OK, x->err);
         rc = rc == KL_OK && !found ? KL_E_END : rc;
         from = to;

@@ -33,7 +33,11 @@ static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
         kl_buf_u8(out, v->type);
         kl_buf_u8(out, v->null);
         if (!v->null) {
-            is_text(v->type) ? kl_buf_lstr(out, kl_val_slice(v)) : kl_buf_le64(out, (uint64_t)v->i);
+            if (is_text(v->type)) {
+                kl_buf_lstr(out, kl_val_slice(v));
+            } else {
+                kl_buf_le64(out, (uint64_t)v->i);
+            }
         }
     }
 }
@@ -99,8 +103,10 @@ enum kl_rc kl__system_gather(struct kl_engine *e, const struct kl_session *s, ui
     kl__put_session(&text, s);
     kl__ask_others(e, &kl__list_questions, kl_buf_view(&text), take_rows, &g);
     kl_buf_deinit(&text);
-    return g.failed ? kl_fail(err, KL_E_TOO_LARGE, "the rows of all servers are more than the memory of one request")
-                    : KL_OK;
+    if (g.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the rows of all servers are more than the memory of one request");
+    }
+    return KL_OK;
 }
 
 static struct kl_val read_value(struct kl_reader *in, const struct kl_column *c) {
@@ -139,9 +145,13 @@ void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl
 enum kl_rc kl__kill_here(
     struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
     const struct kl_engine_listener *l = &e->o.listener;
-    return !live                  ? kl__query_kill(e->queries, id, s, err)
-           : l->live_kill != NULL ? l->live_kill(l->ctx, id, err)
-                                  : kl_fail(err, KL_E_NOT_FOUND, "Live query '%.*s' not found", KL_FMT(id));
+    if (!live) {
+        return kl__query_kill(e->queries, id, s, err);
+    }
+    if (l->live_kill == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Live query '%.*s' not found", KL_FMT(id));
+    }
+    return l->live_kill(l->ctx, id, err);
 }
 
 static enum kl_rc answer_kill(

@@ -40,9 +40,21 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
     struct kl_val v = {.type = KL_T_INTERVAL,
         .iv = {.days = (int32_t)(s->every_us / KL_US_PER_DAY), .us = s->every_us % KL_US_PER_DAY}};
     put_text_of(r, v);
-    s->at_us >= 0 ? put_text_of(r, kl_val_int(KL_T_TIME, s->at_us)) : kl__sys_null(r, KL_T_TEXT);
-    s->keep > 0 ? kl__sys_i32(r, s->keep) : kl__sys_null(r, KL_T_INT);
-    kl__sys_text(r, s->run_us != 0 ? "running" : s->paused ? "paused" : "active");
+    if (s->at_us >= 0) {
+        put_text_of(r, kl_val_int(KL_T_TIME, s->at_us));
+    } else {
+        kl__sys_null(r, KL_T_TEXT);
+    }
+    if (s->keep > 0) {
+        kl__sys_i32(r, s->keep);
+    } else {
+        kl__sys_null(r, KL_T_INT);
+    }
+    if (s->run_us != 0) {
+        kl__sys_text(r, "running");
+    } else {
+        kl__sys_text(r, s->paused ? "paused" : "active");
+    }
     kl__sys_time(r, s->paused ? 0 : s->next_us);
     kl__sys_time(r, s->success_us);
     put_newest(r, s);

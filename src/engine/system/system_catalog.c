@@ -241,9 +241,13 @@ static void put_datatypes(struct kl__sys *r) {
     for (size_t i = 0; i < KL_LEN(all); i++) {
         kl__sys_text(r, all[i].arrow);
         kl__sys_text(r, all[i].json);
-        kl__sys_text(r, all[i].id == KL_T_DECIMAL     ? "DECIMAL(p, s)"
-                        : all[i].id == KL_T_EMBEDDING ? "EMBEDDING(n)"
-                                                      : all[i].sql);
+        if (all[i].id == KL_T_DECIMAL) {
+            kl__sys_text(r, "DECIMAL(p, s)");
+        } else if (all[i].id == KL_T_EMBEDDING) {
+            kl__sys_text(r, "EMBEDDING(n)");
+        } else {
+            kl__sys_text(r, all[i].sql);
+        }
         kl__sys_text(r, all[i].about);
     }
 }

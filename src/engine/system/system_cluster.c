@@ -98,13 +98,6 @@ static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bo
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->arch));
 }
 
-static void put_keep_running(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    struct kl_buf why = {0};
-    kl_cluster_keep_running(s, m, &why);
-    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&why));
-    kl_buf_deinit(&why);
-}
-
 static void put_other_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
     struct kl_buf names = {0};
     if (m->other_settings != 0) {
@@ -121,7 +114,11 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     int progress = kl_cluster_progress(s, m);
     kl__sys_text(r, cluster_id(r->engine));
     kl__sys_i64(r, m->node);
-    kl__sys_text(r, m->leads ? "leader" : m->votes ? "follower" : "learner");
+    if (m->leads) {
+        kl__sys_text(r, "leader");
+    } else {
+        kl__sys_text(r, m->votes ? "follower" : "learner");
+    }
     kl__sys_text(r, status);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->rpc_addr));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->api_addr));
@@ -150,7 +147,10 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     }
     put_known(r, here, m->report.files_missing);
     put_other_settings(r, m);
-    put_keep_running(r, s, m);
+    struct kl_buf stop_risk = {0};
+    kl_cluster_keep_running(s, m, &stop_risk);
+    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&stop_risk));
+    kl_buf_deinit(&stop_risk);
 }
 
 void kl__sys_cluster(struct kl__sys *r) {
@@ -166,11 +166,14 @@ void kl__sys_cluster(struct kl__sys *r) {
 /* Returns a shard's group id: 10 for metadata, 200 for SHARED tables, and 100 and up for user shards. User shards that
  * would reach 200 are numbered from 1100 instead, so ids never collide. */
 static int64_t group_id(unsigned shard) {
+    if (shard == KL_SHARD_META) {
+        return GROUP_META;
+    }
+    if (shard == KL_SHARD_SHARED) {
+        return GROUP_SHARED;
+    }
     unsigned user = shard - KL_SHARD_USER0;
-    return shard == KL_SHARD_META             ? GROUP_META
-           : shard == KL_SHARD_SHARED         ? GROUP_SHARED
-           : GROUP_USER + user < GROUP_SHARED ? GROUP_USER + user
-                                              : 10 * GROUP_USER + user;
+    return GROUP_USER + user < GROUP_SHARED ? GROUP_USER + user : 10 * GROUP_USER + user;
 }
 
 /* Appends one row per shard. Shards could be replicated independently, but they currently share one log, so every row
@@ -189,7 +192,11 @@ void kl__sys_cluster_groups(struct kl__sys *r) {
         kl__sys_i64(r, group_id(i));
         kl__sys_text(r, cluster_id(r->engine));
         kl__sys_i64(r, node_id(r->engine));
-        kl__sys_text(r, i == KL_SHARD_META ? "meta" : i == KL_SHARD_SHARED ? "shared_data" : "user_data");
+        if (i == KL_SHARD_META) {
+            kl__sys_text(r, "meta");
+        } else {
+            kl__sys_text(r, i == KL_SHARD_SHARED ? "shared_data" : "user_data");
+        }
         put_known(r, clustered, (int64_t)s.term);
         kl__sys_optional(r, KL_T_JSON, s.vote != 0 ? kl_slice_str(vote) : KL_SLICE_NONE);
         put_known(r, clustered, (int64_t)s.last_index);

@@ -32,7 +32,11 @@ static void put_tables(struct kl__sys *r) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         put_name(r, t->ns, t->name);
-        kl__sys_text(r, t->type == KL_TABLE_VIEW ? "VIEW" : kl__sys_is_made(t) ? "BASE TABLE" : "SYSTEM VIEW");
+        if (t->type == KL_TABLE_VIEW) {
+            kl__sys_text(r, "VIEW");
+        } else {
+            kl__sys_text(r, kl__sys_is_made(t) ? "BASE TABLE" : "SYSTEM VIEW");
+        }
     }
 }
 
@@ -92,10 +96,13 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
     put_i32_or_null(r, n.precision);
     put_i32_or_null(r, n.radix);
     put_i32_or_null(r, n.scale);
-    put_i32_or_null(r, c->type.id == KL_T_DATE            ? 0
-                       : !kl_type_is_temporal(c->type.id) ? -1
-                       : modifier >= 0                    ? modifier
-                                                          : 6);
+    int datetime_precision = -1;
+    if (c->type.id == KL_T_DATE) {
+        datetime_precision = 0;
+    } else if (kl_type_is_temporal(c->type.id)) {
+        datetime_precision = modifier >= 0 ? modifier : 6;
+    }
+    put_i32_or_null(r, datetime_precision);
 }
 
 /* ---- constraints ---- */

@@ -43,7 +43,11 @@ void kl__sys_copy(struct kl__sys *r, uint8_t type, struct kl_slice s) {
 enum kl_rc kl__sys_copy_row(void *ctx, const struct kl_val *row, struct kl_err *err) {
     struct kl__sys *r = ctx;
     for (const struct kl_val *v = row; v < row + r->width; v++) {
-        v->type == KL_T_TEXT && !v->null ? kl__sys_copy(r, KL_T_TEXT, kl_val_slice(v)) : kl__sys_put(r, *v);
+        if (v->type == KL_T_TEXT && !v->null) {
+            kl__sys_copy(r, KL_T_TEXT, kl_val_slice(v));
+        } else {
+            kl__sys_put(r, *v);
+        }
     }
     return kl__sys_rc(r);
 }

@@ -182,7 +182,11 @@ static enum kl_rc query_row(void *ctx, struct kl__running *running) {
     kl__sys_copy(r, KL_T_TEXT, kl_buf_view(&sql));
     kl__sys_time(r, kl_clock_wall_us() - age_ns / 1000);
     kl__sys_i64(r, age_ns / 1000000);
-    kl__sys_text(r, atomic_load(&q->killed) ? "killed" : atomic_load(&q->waits) ? "waiting" : "running");
+    if (atomic_load(&q->killed)) {
+        kl__sys_text(r, "killed");
+    } else {
+        kl__sys_text(r, atomic_load(&q->waits) ? "waiting" : "running");
+    }
     kl__sys_i64(r, (int64_t)atomic_load(q->rows));
     put_progress(r, q->percent != NULL ? atomic_load(q->percent) : -1);
     kl__sys_i64(r, node_id(r->engine));

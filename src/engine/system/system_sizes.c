@@ -168,9 +168,9 @@ struct surveying {
 
 static int larger_first(const void *a, const void *b) {
     const struct size *x = a, *y = b;
-    uint64_t of_x = x->hot_bytes + x->cold_bytes + x->upload_bytes;
-    uint64_t of_y = y->hot_bytes + y->cold_bytes + y->upload_bytes;
-    return of_x < of_y ? 1 : of_x > of_y ? -1 : 0;
+    uint64_t x_bytes = x->hot_bytes + x->cold_bytes + x->upload_bytes;
+    uint64_t y_bytes = y->hot_bytes + y->cold_bytes + y->upload_bytes;
+    return (x_bytes < y_bytes) - (x_bytes > y_bytes);
 }
 
 static void keep_largest(struct kl__survey *s) {

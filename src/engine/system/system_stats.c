@@ -76,10 +76,13 @@ static void work_figures(struct kl__sys *r) {
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     struct kl_store *store = r->engine->o.store;
     (void)stat_row(r, "server_version", KL_VERSION);
-    (void)stat_row(r, "store_state",
-        kl_store_failed(store)        ? "failed" /* until the server is started again */
-        : kl_store_is_writable(store) ? "writable"
-                                      : "full");
+    const char *state = "full";
+    if (kl_store_failed(store)) {
+        state = "failed"; /* persists until the server is restarted */
+    } else if (kl_store_is_writable(store)) {
+        state = "writable";
+    }
+    (void)stat_row(r, "store_state", state);
     (void)stat_row(r, "cluster_mode", r->engine->cluster != NULL ? "true" : "false");
     uint64_t users = 0, tables = 0, views = 0, indexes = 0;
     KL_TRY(kl_user_each(r->engine->o.store, count_user, &users, err));

@@ -113,10 +113,6 @@ struct exports {
     struct kl_engine_node node; /* supplies this node's API address for download URLs */
 };
 
-static bool may_see(const struct kl__sys *r, struct kl_slice user) {
-    return kl_role_is_admin(r->session->role) || kl_slice_eq(r->session->user, user);
-}
-
 /* Appends the row for a completed export, with its download URL. */
 static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     struct exports *x = ctx;
@@ -146,17 +142,24 @@ static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
 static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
     struct exports *x = ctx;
     size_t prefix = strlen(KL__EXPORT_KEY);
-    if (strncmp(job->key, KL__EXPORT_KEY, prefix) != 0 || job->status == KL__JOB_COMPLETED ||
-        !may_see(x->r, kl_slice_str(job->key + prefix))) {
+    if (strncmp(job->key, KL__EXPORT_KEY, prefix) != 0 || job->status == KL__JOB_COMPLETED) {
+        return KL_OK;
+    }
+    const struct kl_session *session = x->r->session;
+    if (!kl_role_is_admin(session->role) && !kl_slice_eq(session->user, kl_slice_str(job->key + prefix))) {
         return KL_OK;
     }
     kl__sys_copy(x->r, KL_T_TEXT, kl_slice_str(job->id));
     kl__sys_copy(x->r, KL_T_TEXT, kl_slice_str(job->key + prefix));
     kl__sys_text(x->r, kl__job_status_name(job->status));
     kl__sys_time(x->r, job->created_us);
-    kl__sys_text(x->r, job->status == KL__JOB_FAILED ? "The export failed; ask for another one"
-                       : job->finished_us != 0       ? "The export was stopped"
-                                                     : "The export is not ready yet");
+    if (job->status == KL__JOB_FAILED) {
+        kl__sys_text(x->r, "The export failed; ask for another one");
+    } else if (job->finished_us != 0) {
+        kl__sys_text(x->r, "The export was stopped");
+    } else {
+        kl__sys_text(x->r, "The export is not ready yet");
+    }
     kl__sys_text(x->r, "");
     return kl__sys_rc(x->r);
 }
@@ -167,8 +170,11 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
     if (e->o.facts.node != NULL) {
         e->o.facts.node(e->o.facts.ctx, &x.node);
     }
-    KL_TRY(kl_role_is_admin(r->session->role) ? kl__exports_of_all(e, file_row, &x)
-                                              : kl__exports_each(e, r->session->user, file_row, &x));
+    if (kl_role_is_admin(r->session->role)) {
+        KL_TRY(kl__exports_of_all(e, file_row, &x));
+    } else {
+        KL_TRY(kl__exports_each(e, r->session->user, file_row, &x));
+    }
     return kl__jobs_each(e->jobs, export_job_row, &x);
 }
 

@@ -15,7 +15,10 @@ uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s) {
 }
 
 uint32_t kl__topic_partition(int given, bool upto) {
-    return given >= 0 ? (uint32_t)given : upto ? KL_TOPIC_ALL_PARTITIONS : 0;
+    if (given >= 0) {
+        return (uint32_t)given;
+    }
+    return upto ? KL_TOPIC_ALL_PARTITIONS : 0;
 }
 
 enum kl_rc kl__topic_find(
@@ -26,8 +29,10 @@ enum kl_rc kl__topic_find(
         kl_topic_ref(*ret);
     }
     kl_cat_release(cat);
-    return *ret != NULL ? KL_OK
-                        : kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(ns), KL_FMT(name));
+    if (*ret == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(ns), KL_FMT(name));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__topic_may_use(
@@ -88,7 +93,9 @@ enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *given, 
     if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
         return add_for_each_partition(w, given, err);
     }
-    KL_TRY(op.kind == KL_TOPIC_PUBLISH ? kl__check_room(w->engine, err) : KL_OK);
+    if (op.kind == KL_TOPIC_PUBLISH) {
+        KL_TRY(kl__check_room(w->engine, err));
+    }
     KL_TRY(kl_topic_check(w->engine->topics, &op, err));
     if (op.once && w->kind != KL__PRIVATE) {
         /* an optimistic transaction adds the operation again on the writer thread */

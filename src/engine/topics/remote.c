@@ -104,7 +104,9 @@ static enum kl_rc answer_consumer(
     kl_reader_init(&r, question);
     uint8_t what = read_request(&r, &x, &session);
     KL_TRY(kl__check_read(&r, err));
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
     if (what == RELEASE) {
         kl__topic_release_here(e, &x);
         return KL_OK;

@@ -287,8 +287,11 @@ static enum kl_rc run_op(struct topic_run *r) {
         x->lease_s = r->topic->options.visibility_seconds;
         return kl_topic_renew(r->e->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
     }
-    KL_TRY(x->what == KL_TOPIC_DO_NACK ? kl_topic_nack(r->e->topics, &r->op, x->delay_ms * 1000000, &x->err)
-                                       : kl__topic_commit_wait(r->e, &r->op, &x->err));
+    if (x->what == KL_TOPIC_DO_NACK) {
+        KL_TRY(kl_topic_nack(r->e->topics, &r->op, x->delay_ms * 1000000, &x->err));
+    } else {
+        KL_TRY(kl__topic_commit_wait(r->e, &r->op, &x->err));
+    }
     return find_acknowledged(r);
 }
 
@@ -311,9 +314,11 @@ static enum kl_rc check_group(struct topic_run *r) {
 
 static void make_op(struct topic_run *r) {
     const struct kl_topic_request *x = r->x;
-    r->op = (struct kl_topic_op){.kind = x->what == KL_TOPIC_DO_PUBLISH ? KL_TOPIC_PUBLISH
-                                         : x->upto                      ? KL_TOPIC_ACK_UPTO
-                                                                        : KL_TOPIC_ACK,
+    enum kl_topic_op_kind kind = KL_TOPIC_PUBLISH;
+    if (x->what != KL_TOPIC_DO_PUBLISH) {
+        kind = x->upto ? KL_TOPIC_ACK_UPTO : KL_TOPIC_ACK;
+    }
+    r->op = (struct kl_topic_op){.kind = kind,
         .topic = r->topic,
         .key = x->key,
         .value = x->value,
@@ -390,7 +395,11 @@ void kl_engine_topic_return(
 }
 
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x) {
-    (l->engine->follows ? kl__topic_release_there : kl__topic_release_here)(l->engine, x);
+    if (l->engine->follows) {
+        kl__topic_release_there(l->engine, x);
+    } else {
+        kl__topic_release_here(l->engine, x);
+    }
 }
 
 /* ---- requests forwarded by another node ---- */

@@ -59,8 +59,14 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
     w->earlier_changes = changes;
     begin_shards(c);
-    enum kl_rc rc = w->engine->follows ? kl__fail_not_leader(w->engine, &c->cmd.err)
-                                       : (c->defines ? run_defining : c->run)(c, w, &c->cmd.err);
+    enum kl_rc rc;
+    if (w->engine->follows) {
+        rc = kl__fail_not_leader(w->engine, &c->cmd.err);
+    } else if (c->defines) {
+        rc = run_defining(c, w, &c->cmd.err);
+    } else {
+        rc = c->run(c, w, &c->cmd.err);
+    }
     end_shards(c, rc == KL_OK);
     /* `run` must call kl__journal_end, or its rows would be committed without their history. */
     KL_ASSERT(rc != KL_OK || w->journal == NULL);
@@ -107,7 +113,12 @@ static void run_alone(struct kl_shard_call *call) {
     } else {
         c->cmd.rc = run_command(c, w);
         w->no_messages = c->no_messages;
-        (several ? kl__writer_commit_all : kl__writer_commit_one)(w, &c->cmd); /* its owner may be gone after this */
+        /* The command may be freed as soon as it is committed. */
+        if (several) {
+            kl__writer_commit_all(w, &c->cmd);
+        } else {
+            kl__writer_commit_one(w, &c->cmd);
+        }
         w->no_messages = false;
     }
     if (several) {

@@ -71,7 +71,9 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
     kl__keys_changing(w, true);
     for (size_t i = 0; i < w->n_own; i++) {
         const struct kl_batch *b = ws->shards[i].batch;
-        KL_TRY(kl_batch_is_large(b) ? kl_bulk_new(b, &ws->ahead, &ws->bulks[i], err) : KL_OK);
+        if (kl_batch_is_large(b)) {
+            KL_TRY(kl_bulk_new(b, &ws->ahead, &ws->bulks[i], err));
+        }
     }
     return KL_OK;
 }
@@ -79,7 +81,9 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     kl__txn_drop_bulks(ws);
-    KL_TRY(ws->writer.journal != NULL ? kl__journal_put_entries(&ws->writer, err) : KL_OK);
+    if (ws->writer.journal != NULL) {
+        KL_TRY(kl__journal_put_entries(&ws->writer, err));
+    }
     ws->prepared = true;
     kl__txn_note_replaced(ws);
     for (size_t i = 0; i < ws->writer.n_own; i++) {
@@ -139,7 +143,9 @@ static enum kl_rc commit_partition(
     if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(p->user));
     }
-    KL_TRY(kl__cold_any(ws->e, p->table->id) ? kl__flush_watermark(s, &now, &upto, err) : KL_OK);
+    if (kl__cold_any(ws->e, p->table->id)) {
+        KL_TRY(kl__flush_watermark(s, &now, &upto, err));
+    }
     if (upto > p->watermark) {
         kl__txn_mark_archived(ws, p, s, upto);
     }
@@ -201,9 +207,13 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(check_lead(ws, err));
     KL_TRY(kl__txn_look(ws, NULL, &n, err));
     KL_TRY(kl__txn_look_at_watched(ws, &n, err));
-    KL_TRY(kl__workspace_defines(ws) ? kl_catalog_merge(ws->e->o.catalog, ws->own, err) : KL_OK);
+    if (kl__workspace_defines(ws)) {
+        KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
+    }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        KL_TRY(p->written ? commit_partition(ws, p, kl__shard(ws->e, p->scope.shard), err) : KL_OK);
+        if (p->written) {
+            KL_TRY(commit_partition(ws, p, kl__shard(ws->e, p->scope.shard), err));
+        }
     }
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));

@@ -53,7 +53,9 @@ static void see_catalog(struct kl__workspace *ws) {
 }
 
 enum kl_rc kl__txn_follow(struct kl__workspace *ws, struct kl_err *err) {
-    KL_TRY(ws->own != NULL ? kl_catalog_follow(ws->own, err) : KL_OK);
+    if (ws->own != NULL) {
+        KL_TRY(kl_catalog_follow(ws->own, err));
+    }
     see_catalog(ws);
     return KL_OK;
 }
@@ -92,14 +94,23 @@ static void forget_rows(struct kl__workspace *ws, const struct kl__txn_partition
 
 void kl__workspace_defined(struct kl__workspace *ws, bool keep) {
     const struct kl_cat *now = keep ? kl_catalog_draft(ws->own) : NULL;
-    (keep ? kl_batch_forget : kl_batch_rollback)(kl__txn_open_shard(ws, KL_SHARD_META)->batch);
+    struct kl_batch *meta = kl__txn_open_shard(ws, KL_SHARD_META)->batch;
+    if (keep) {
+        kl_batch_forget(meta);
+    } else {
+        kl_batch_rollback(meta);
+    }
     for (const struct kl__txn_partition *p = ws->partitions; keep && p != NULL; p = p->next) {
         const struct kl_table *t = kl_cat_table_by_id(now, p->table->id);
         if (t != p->table) {
             forget_rows(ws, p, t);
         }
     }
-    (keep ? kl_catalog_publish : kl_catalog_abort)(ws->own);
+    if (keep) {
+        kl_catalog_publish(ws->own);
+    } else {
+        kl_catalog_abort(ws->own);
+    }
     see_catalog(ws);
 }
 
@@ -140,7 +151,9 @@ enum kl_rc kl__workspace_each_partition(
     struct kl__workspace *ws, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
     struct others others = {ws, table, visit, ctx};
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        KL_TRY(p->table->id == table ? visit(ctx, &p->scope, err) : KL_OK);
+        if (p->table->id == table) {
+            KL_TRY(visit(ctx, &p->scope, err));
+        }
     }
     return kl__each_partition(ws->e, table, visit_other, &others, err);
 }

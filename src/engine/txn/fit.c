@@ -126,7 +126,9 @@ static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, str
 static enum kl_rc bind_checks(struct fitting *f, struct kl_err *err) {
     const struct kl_table *t = f->table;
     f->checks = KL_ARENA_ARRAY(&f->arena, struct kl_expr *, t->n_checks + 1);
-    KL_TRY(f->checks != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (f->checks == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
     for (size_t i = 0; i < t->n_checks; i++) {
         KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), &f->arena, &f->checks[i], err));
     }

@@ -150,7 +150,9 @@ static enum kl_rc look_at_row(
         KL_TRY(look_at_key(l, p, &view, vals, err));
         KL_TRY(look_at_unique(l, p, &view, vals, err));
     }
-    KL_TRY(p->related ? kl__txn_look_at_related(l->ws, p, &view, &l->scratch, err) : KL_OK);
+    if (p->related) {
+        KL_TRY(kl__txn_look_at_related(l->ws, p, &view, &l->scratch, err));
+    }
     kl_arena_reset(&l->scratch);
     return KL_OK;
 }
@@ -172,7 +174,9 @@ static enum kl_rc look_for_change(
 static enum kl_rc look_at_moves(struct look *l, const struct kl__txn_partition *p, const struct kl__partition *now,
     int64_t horizon, struct kl_err *err) {
     int64_t watermark = 0, recent = kl_snowflake_floor(l->ws->looked_ms - CLOCK_MS);
-    KL_TRY(kl__cold_any(l->ws->e, p->table->id) ? kl__watermark(now, &watermark, err) : KL_OK);
+    if (kl__cold_any(l->ws->e, p->table->id)) {
+        KL_TRY(kl__watermark(now, &watermark, err));
+    }
     bool swept = horizon != p->horizon && horizon > recent;
     return watermark > p->seen || swept ? KL_E_CONFLICT : KL_OK;
 }

@@ -14,7 +14,9 @@ enum kl_rc kl__txn_see_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     const struct kl__partition partition = kl__txn_partition(ws, p, snap);
     p->horizon = kl__gc_horizon(ws->e, p->table->id);
-    KL_TRY(kl__cold_any(ws->e, p->table->id) ? kl__watermark(&partition, &p->watermark, err) : KL_OK);
+    if (kl__cold_any(ws->e, p->table->id)) {
+        KL_TRY(kl__watermark(&partition, &p->watermark, err));
+    }
     return kl__newest_seq(&partition, &p->seen, err);
 }
 
@@ -110,7 +112,10 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     KL_ASSERT(p != NULL);
     kl_buf_clear(&w->pk);
     enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &w->pk, err);
-    KL_TRY(rc == KL_E_TOO_LARGE ? KL_E_NOT_FOUND : rc); /* no row can have it */
+    if (rc == KL_E_TOO_LARGE) { /* no row can have such a long key */
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(rc);
     kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&w->pk));
     rc = kl_store_get(ws->e->o.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {

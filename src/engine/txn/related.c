@@ -41,13 +41,19 @@ static enum kl_rc look_at_child(const struct kl__workspace *ws, const struct kl_
         struct kl_reference r;
         struct kl__parent_entry entry;
         KL_TRY(kl_cat_reference(ws->cat, t, &t->foreign_keys[i], &r, err));
-        KL_TRY(t == p->table ? KL_OK : KL_E_CONFLICT);
+        if (t != p->table) {
+            return KL_E_CONFLICT;
+        }
         enum kl_rc rc = kl__parent_entry_of_row(&r, &p->scope, row, arena, &entry);
         if (rc == KL_OK && kl_batch_has(own, entry.cf, kl_key_view(&entry.key))) {
             rc = kl__parent_find(NULL, own, NULL, &entry, err);
-            KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_CONFLICT : rc);
+            if (rc != KL_OK) {
+                return rc == KL_E_NOT_FOUND ? KL_E_CONFLICT : rc;
+            }
         }
-        KL_TRY(rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
     }
     return KL_OK;
 }
@@ -87,7 +93,9 @@ enum kl_rc kl__txn_look_at_unique_parents(
         entry.key.len = (uint16_t)e->key_len;
         memcpy(entry.key.data, e->key, e->key_len);
         enum kl_rc rc = kl__parent_find(now->engine->o.store, now->batch, now->snap, &entry, err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_CONFLICT : rc);
+        if (rc != KL_OK) {
+            return rc == KL_E_NOT_FOUND ? KL_E_CONFLICT : rc;
+        }
     }
     p->unique_in_doubt = false;
     return KL_OK;
@@ -137,7 +145,9 @@ enum kl_rc kl__txn_look_at_watched_parent(
     for (struct kl_referencing x = {0}; kl_cat_next_referencing(ws->cat, t, &x);) {
         struct kl_reference r;
         KL_TRY(kl_cat_reference(ws->cat, x.child, x.key, &r, err));
-        KL_TRY(is_new_key(ws, x.child, x.key) ? kl__check_parents_stayed(&r, w, err) : KL_OK);
+        if (is_new_key(ws, x.child, x.key)) {
+            KL_TRY(kl__check_parents_stayed(&r, w, err));
+        }
     }
     return KL_OK;
 }

@@ -103,7 +103,9 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
             KL_TRY(kl__txn_see_partition(ws, p, snap, err));
             continue;
         }
-        KL_TRY(kl__cold_any(ws->e, p->table->id) ? kl__watermark(&partition, &now, err) : KL_OK);
+        if (kl__cold_any(ws->e, p->table->id)) {
+            KL_TRY(kl__watermark(&partition, &now, err));
+        }
         if (now > before) {
             kl__txn_mark_archived(ws, p, kl__writer_shard(&ws->writer, p->scope.shard), now);
             p->watermark = now;
@@ -203,7 +205,11 @@ static void find_written(struct kl__workspace *ws) {
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     struct kl__writer *w = &ws->writer;
     for (size_t i = 0; i < w->n_own; i++) {
-        i < s->n_shards ? kl_batch_rollback(ws->shards[i].batch) : kl_batch_clear(ws->shards[i].batch);
+        if (i < s->n_shards) {
+            kl_batch_rollback(ws->shards[i].batch);
+        } else {
+            kl_batch_clear(ws->shards[i].batch);
+        }
     }
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;

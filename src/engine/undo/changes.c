@@ -53,7 +53,9 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
  * same token undid it, because that undo is then reverted too. */
 static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit, bool *found) {
     int64_t after = 0, since_us = u->call->plan->since_us;
-    KL_TRY(since_us > 0 ? kl__changes_until(h, since_us - 1, &after, u->err) : KL_OK);
+    if (since_us > 0) {
+        KL_TRY(kl__changes_until(h, since_us - 1, &after, u->err));
+    }
     while (after < INT64_MAX) {
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         struct kl__change_record c, undo;
@@ -66,10 +68,14 @@ static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h
         *found |= counts;
         if (counts && c.undone_by != 0) {
             rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
-            KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+            if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+                return rc;
+            }
             counts = rc == KL_OK && is_by_token(u, &h->scope, &undo);
         }
-        KL_TRY(counts ? visit(u, h, &c) : KL_OK);
+        if (counts) {
+            KL_TRY(visit(u, h, &c));
+        }
         after = c.id;
         kl_arena_rewind(u->scratch, mark);
     }
@@ -121,7 +127,12 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
             .scope = scopes[i],
             .snap = call->snap,
             .shown_to = call->ctx->session};
-        enum kl_rc rc = (call->plan->change == 0 ? each_by_token : visit_by_id)(u, &h, visit, &found);
+        enum kl_rc rc;
+        if (call->plan->change == 0) {
+            rc = each_by_token(u, &h, visit, &found);
+        } else {
+            rc = visit_by_id(u, &h, visit, &found);
+        }
         kl__history_reader_deinit(&h);
         KL_TRY(rc);
     }
@@ -177,7 +188,9 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
         return KL_OK;
     }
     struct kl__undo_table *t = *ret = *at = KL_ARENA_NEW(&u->arena, struct kl__undo_table);
-    KL_TRY(t != NULL ? KL_OK : kl__undo_no_room(u));
+    if (t == NULL) {
+        return kl__undo_no_room(u);
+    }
     t->id = id;
     t->table = kl_cat_table_by_id(u->cat, id);
     if (t->table == NULL) {
@@ -185,7 +198,9 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
         return KL_OK;
     }
     t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
-    KL_TRY(t->a != NULL ? KL_OK : kl__undo_no_room(u));
+    if (t->a == NULL) {
+        return kl__undo_no_room(u);
+    }
     t->b = t->a + t->table->n_cols + 1;
     KL_TRY(kl__history_rewritten_at(u->call->engine, u->call->snap, id, &t->rewritten_us, u->err));
     enum kl_rc rc = bind_rules(u, t);
@@ -212,9 +227,10 @@ enum kl_rc kl__undo_open(
         }
     }
     ret[table->n_cols] = kl_val_i64(v.seq);
-    return rc == KL_OK
-               ? KL_OK
-               : kl_fail(u->err, rc, "row %lld of table %s cannot be read", (long long)v.seq, table->qualified.ptr);
+    if (rc != KL_OK) {
+        return kl_fail(u->err, rc, "row %lld of table %s cannot be read", (long long)v.seq, table->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__undo_passes(

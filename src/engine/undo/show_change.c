@@ -21,9 +21,15 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
         kl_err_clear(u->err);
         return KL_OK;
     }
-    KL_TRY(rc == KL_OK && is_shown ? kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown) : rc);
-    KL_TRY(is_shown ? kl__undo_json(u, t->table, t->a, true, u->scratch, key) : KL_OK);
-    return is_shown ? kl__undo_json(u, t->table, t->a, false, u->scratch, row) : KL_OK;
+    KL_TRY(rc);
+    if (is_shown) {
+        KL_TRY(kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown));
+    }
+    if (!is_shown) {
+        return KL_OK;
+    }
+    KL_TRY(kl__undo_json(u, t->table, t->a, true, u->scratch, key));
+    return kl__undo_json(u, t->table, t->a, false, u->scratch, row);
 }
 
 /* Sends one row of the change to the result, unless the caller can see neither of its versions. */
@@ -43,7 +49,12 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
     if (before.len == 0 && after.len == 0) {
         return KL_OK;
     }
-    const char *operation = row->op == KL_CHANGE_INSERT ? "insert" : row->op == KL_CHANGE_UPDATE ? "update" : "delete";
+    const char *operation = "delete";
+    if (row->op == KL_CHANGE_INSERT) {
+        operation = "insert";
+    } else if (row->op == KL_CHANGE_UPDATE) {
+        operation = "update";
+    }
     const struct kl_val cells[] = {kl_val_text(t->table->qualified), kl__undo_cell(KL_T_JSON, key),
         kl_val_text(kl_slice_str(operation)), kl__undo_cell(KL_T_JSON, before), kl__undo_cell(KL_T_JSON, after)};
     s->n_rows++;

@@ -76,7 +76,9 @@ static enum kl_rc identify_row(
     }
     for (size_t i = 0; i < table->n_pk; i++) {
         struct kl_val *val = &t->a[table->pk[i]];
-        KL_TRY(kl_table_get(table, &view, table->pk[i], u->scratch, val) == KL_OK && !val->null ? KL_OK : KL_E_TYPE);
+        if (kl_table_get(table, &view, table->pk[i], u->scratch, val) != KL_OK || val->null) {
+            return KL_E_TYPE;
+        }
     }
     return kl__dml_key(&t->dml, t->a, ret) == KL_OK ? KL_OK : KL_E_TYPE;
 }
@@ -92,7 +94,9 @@ static enum kl_rc find_row(
         return rc;
     }
     struct kl__undo_row *r = *ret = *u->last_row = KL_ARENA_NEW(&u->arena, struct kl__undo_row);
-    KL_TRY(r != NULL ? KL_OK : kl__undo_no_room(u));
+    if (r == NULL) {
+        return kl__undo_no_room(u);
+    }
     u->last_row = &r->next;
     r->of = t;
     if (rc == KL_E_TYPE) {
@@ -101,7 +105,9 @@ static enum kl_rc find_row(
         return KL_OK;
     }
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
-    KL_TRY(r->identity.ptr != NULL ? KL_OK : kl__undo_no_room(u));
+    if (r->identity.ptr == NULL) {
+        return kl__undo_no_room(u);
+    }
     kl_map_put(&t->rows, r->identity, r);
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
 }
@@ -122,14 +128,19 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     }
     t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
     KL_TRY(find_row(u, t, before.bytes.len > 0 ? before : after, &r));
-    KL_TRY(r->steps != NULL ? compare_versions(u, t, r->after, before, &continues) : KL_OK);
+    if (r->steps != NULL) {
+        KL_TRY(compare_versions(u, t, r->after, before, &continues));
+    }
     if (!continues) {
         r->has_gap = r->steps != NULL;
         r->steps = NULL;
         KL_TRY(keep_version(u, before, &r->before));
     }
     struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
-    KL_TRY(step != NULL ? keep_version(u, after, &r->after) : kl__undo_no_room(u));
+    if (step == NULL) {
+        return kl__undo_no_room(u);
+    }
+    KL_TRY(keep_version(u, after, &r->after));
     *step = (struct kl__undo_step){r->steps, u->change};
     r->steps = step;
     kl_arena_rewind(u->scratch, mark);
@@ -138,7 +149,9 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
 
 static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
     u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
-    KL_TRY(u->change != NULL ? KL_OK : kl__undo_no_room(u));
+    if (u->change == NULL) {
+        return kl__undo_no_room(u);
+    }
     *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id, .at_us = c->at_us};
     for (size_t i = 0; i < c->n_tables; i++) {
         struct kl__undo_table *t;
@@ -186,7 +199,12 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_version now = r->now;
     struct kl_key key = {.len = (uint16_t)r->identity.len};
     memcpy(key.data, r->identity.ptr, key.len);
-    enum kl_rc rc = d->t->n_pk > 0 ? kl__dml_find_key(d, &key, &now.seq) : now.seq != 0 ? KL_OK : KL_E_NOT_FOUND;
+    enum kl_rc rc = KL_OK;
+    if (d->t->n_pk > 0) {
+        rc = kl__dml_find_key(d, &key, &now.seq);
+    } else if (now.seq == 0) {
+        rc = KL_E_NOT_FOUND;
+    }
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -216,16 +234,25 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->of;
     const struct kl_plan *p = t->rules.plan;
     bool is = r->now.bytes.len > 0, was = r->before.bytes.len > 0, passes = true;
-    KL_TRY(is ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
-    KL_TRY(is ? kl__undo_passes(u, t, was ? p->guard : t->rules.delete_guard, t->a, &passes) : KL_OK);
-    KL_TRY(was ? kl__undo_open(u, t, r->before, t->a) : KL_OK);
+    if (is) {
+        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+        KL_TRY(kl__undo_passes(u, t, was ? p->guard : t->rules.delete_guard, t->a, &passes));
+    }
+    if (was) {
+        KL_TRY(kl__undo_open(u, t, r->before, t->a));
+    }
     const struct kl_guard *check = is ? p->write->update_guard : p->write->insert_guard;
-    KL_TRY(was && passes ? kl__undo_passes(u, t, check, t->a, &passes) : KL_OK);
-    return passes ? KL_OK
-                  : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s",
-                        !was ? "DELETE"
-                        : is ? "UPDATE"
-                             : "INSERT");
+    if (was && passes) {
+        KL_TRY(kl__undo_passes(u, t, check, t->a, &passes));
+    }
+    if (passes) {
+        return KL_OK;
+    }
+    const char *operation = "DELETE";
+    if (was) {
+        operation = is ? "UPDATE" : "INSERT";
+    }
+    return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
 }
 
 /* Compares the row's current version with the versions before and after its run of changes, and marks the row to be
@@ -235,17 +262,25 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (is_guarded || !r->has_gap)) {
         return KL_OK; /* the changes inserted the row and deleted it again */
     }
-    KL_TRY(is_guarded ? check_shown(u, r) : KL_OK);
+    if (is_guarded) {
+        KL_TRY(check_shown(u, r));
+    }
     KL_TRY(read_current(u, r));
     KL_TRY(compare_versions(u, r->of, r->now, r->after, &is_untouched));
     KL_TRY(compare_versions(u, r->of, r->now, r->before, &is_back));
     if (is_untouched && !is_back) {
-        KL_TRY(is_guarded ? check_policies(u, r) : KL_OK);
+        if (is_guarded) {
+            KL_TRY(check_policies(u, r));
+        }
         r->is_written = true;
     } else if (!is_untouched || r->has_gap) {
-        r->skipped = is_back && !r->has_gap ? "it is as before already"
-                     : r->now.bytes.len > 0 ? "it was changed since"
-                                            : "it was deleted since";
+        if (is_back && !r->has_gap) {
+            r->skipped = "it is as before already";
+        } else if (r->now.bytes.len > 0) {
+            r->skipped = "it was changed since";
+        } else {
+            r->skipped = "it was deleted since";
+        }
     }
     return KL_OK;
 }
@@ -253,12 +288,16 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
 /* Decides for each gathered row whether it is reverted or skipped. */
 static enum kl_rc decide_rows(struct kl__undo *u) {
     for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        KL_TRY(t->rows.count > 0 && t->table->n_pk == 0 ? find_keyless_rows(u, t) : KL_OK);
+        if (t->rows.count > 0 && t->table->n_pk == 0) {
+            KL_TRY(find_keyless_rows(u, t));
+        }
     }
     for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         KL_TRY(kl__undo_check_stop(u));
-        KL_TRY(r->skipped == NULL ? kl__undo_skip(u, r, decide_row(u, r)) : KL_OK);
+        if (r->skipped == NULL) {
+            KL_TRY(kl__undo_skip(u, r, decide_row(u, r)));
+        }
         kl_arena_rewind(u->scratch, mark);
     }
     return KL_OK;
@@ -271,7 +310,9 @@ static enum kl_rc mark_changes(struct kl__undo *u) {
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
             struct kl__undo_change *c = s->change;
-            KL_TRY(c->is_marked ? KL_OK : kl__journal_undoes(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+            if (!c->is_marked) {
+                KL_TRY(kl__journal_undoes(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+            }
             c->is_marked = true;
         }
     }
@@ -292,7 +333,12 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
     uint64_t n = 0;
     size_t key_bytes = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
-        const char *outcome = r->before.bytes.len == 0 ? "removed" : r->now.bytes.len == 0 ? "returned" : "restored";
+        const char *outcome = "restored";
+        if (r->before.bytes.len == 0) {
+            outcome = "removed";
+        } else if (r->now.bytes.len == 0) {
+            outcome = "returned";
+        }
         const char *detail = r->has_gap ? "back to an edit by somebody else; earlier changes stay" : "";
         if (r->skipped != NULL || r->is_written) {
             key_bytes += r->key.len;
@@ -309,7 +355,10 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
         if (t->n_refused > 0) {
             const char *why = t->refusal != NULL ? t->refusal : "ALTER TABLE has written all rows anew since";
             const char *detail = kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, why);
-            KL_TRY(detail != NULL ? send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail) : kl__undo_no_room(u));
+            if (detail == NULL) {
+                return kl__undo_no_room(u);
+            }
+            KL_TRY(send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail));
             n++;
         }
     }

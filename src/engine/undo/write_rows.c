@@ -48,7 +48,9 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         return KL_OK;
     }
     KL_TRY(kl__check_room(u->call->engine, u->err));
-    KL_TRY(replaces ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
+    if (replaces) {
+        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+    }
     KL_TRY(kl__undo_open(u, t, r->before, vals));
     for (size_t i = 0; i < d->t->n_cols; i++) {
         /* NOT NULL, length limits or enums may have been added since the change */
@@ -60,8 +62,12 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         const struct kl__undo_version *v = replaces ? &r->now : &r->before;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
-    KL_TRY(replaces ? kl__dml_remove_version(d, r->now.seq) : KL_OK);
-    KL_TRY(d->t->n_pk > 0 ? kl__dml_key(d, vals, &key) : KL_OK);
+    if (replaces) {
+        KL_TRY(kl__dml_remove_version(d, r->now.seq));
+    }
+    if (d->t->n_pk > 0) {
+        KL_TRY(kl__dml_key(d, vals, &key));
+    }
     KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->now.seq));
     int64_t seq = vals[d->t->n_cols].i;
     KL_TRY(kl__index_row_added(d, vals, seq));
@@ -91,9 +97,13 @@ static bool has_own_values(const struct kl_reference *ref, const uint16_t *cols,
 static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref, const struct kl_val *vals) {
     struct kl__parent_entry entry;
     for (size_t i = 0; i < ref->key->n_cols; i++) {
-        KL_TRY(vals[i].null ? KL_E_NOT_FOUND : KL_OK);
+        if (vals[i].null) {
+            return KL_E_NOT_FOUND;
+        }
     }
-    KL_TRY(kl__parent_entry(ref, &d->scope, vals, &d->w->scratch, &entry) ? KL_OK : KL_E_NOT_FOUND);
+    if (!kl__parent_entry(ref, &d->scope, vals, &d->w->scratch, &entry)) {
+        return KL_E_NOT_FOUND;
+    }
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
     return d->w->relates(d->w, ref->parent, d->user, &entry, d->err);
 }
@@ -107,7 +117,9 @@ static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
     if (t->table->n_foreign_keys == 0 || r->before.bytes.len == 0) {
         return KL_OK;
     }
-    KL_TRY(r->now.bytes.len > 0 ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
+    if (r->now.bytes.len > 0) {
+        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+    }
     KL_TRY(kl__undo_open(u, t, r->before, t->b));
     for (size_t i = 0; i < t->table->n_foreign_keys; i++) {
         KL_TRY(kl_cat_reference(u->cat, t->table, &t->table->foreign_keys[i], &ref, u->err));
@@ -153,9 +165,14 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         struct lost_value *v = KL_ARENA_NEW(u->scratch, struct lost_value);
         struct kl_val *vals = KL_ARENA_ARRAY(u->scratch, struct kl_val, by->key->n_cols);
-        KL_TRY(v != NULL && vals != NULL ? kl__undo_check_stop(u) : kl__undo_no_room(u));
+        if (v == NULL || vals == NULL) {
+            return kl__undo_no_room(u);
+        }
+        KL_TRY(kl__undo_check_stop(u));
         KL_TRY(kl__undo_open(u, t, r->now, t->a));
-        KL_TRY(r->before.bytes.len > 0 ? kl__undo_open(u, t, r->before, t->b) : KL_OK);
+        if (r->before.bytes.len > 0) {
+            KL_TRY(kl__undo_open(u, t, r->before, t->b));
+        }
         bool loses = has_own_values(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
         /* another parent row may have this key now */
         enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK;
@@ -167,7 +184,9 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
             kl_arena_rewind(u->scratch, mark);
         }
     }
-    KL_TRY(lost != NULL ? u->w->relates(u->w, by->child, t->dml.user, NULL, u->err) : KL_OK);
+    if (lost != NULL) {
+        KL_TRY(u->w->relates(u->w, by->child, t->dml.user, NULL, u->err));
+    }
     return kl__each_child(&t->dml, &(struct kl__children){.reference = &s.ref,
                                        .values = lost,
                                        .one_each = true,
@@ -182,7 +201,9 @@ static enum kl_rc each_written(struct kl__undo *u, enum kl_rc (*step)(struct kl_
     for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         KL_TRY(kl__undo_check_stop(u));
-        KL_TRY(r->is_written ? kl__undo_skip(u, r, step(u, r)) : KL_OK);
+        if (r->is_written) {
+            KL_TRY(kl__undo_skip(u, r, step(u, r)));
+        }
         kl_arena_rewind(u->scratch, mark);
     }
     return KL_OK;
@@ -201,12 +222,17 @@ static size_t count_written(const struct kl__undo *u) {
 static enum kl_rc run_round(struct kl__undo *u, size_t n) {
     KL_TRY(each_written(u, clear_current));
     KL_TRY(each_written(u, put_earlier));
-    KL_TRY(count_written(u) == n ? each_written(u, check_parents) : KL_OK);
+    if (count_written(u) == n) {
+        KL_TRY(each_written(u, check_parents));
+    }
     bool all_fit = count_written(u) == n;
     for (struct kl__undo_table *t = u->tables; all_fit && t != NULL; t = t->next) {
         struct kl_referencing by = {0};
         while (t->refusal == NULL && kl_cat_next_referencing(u->cat, t->table, &by)) {
-            KL_TRY(u->w->cat_is_ahead ? KL_E_STALE_PLAN : check_children(u, t, &by));
+            if (u->w->cat_is_ahead) {
+                return KL_E_STALE_PLAN;
+            }
+            KL_TRY(check_children(u, t, &by));
             kl_arena_reset(u->scratch);
         }
     }

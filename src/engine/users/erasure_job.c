@@ -224,7 +224,10 @@ static enum kl_rc each_indexed_table(
 
 static enum kl_rc count_upload(struct erase *x, const struct kl_file *f, struct kl_err *err) {
     const char *storage_id = kl_arena_dup(&x->arena, f->storage_id).ptr;
-    KL_TRY(storage_id != NULL ? note_storage(x, storage_id, err) : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    if (storage_id == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(note_storage(x, storage_id, err));
     count_removed(x, 0, 1, f->size);
     digest_line(
         x, "file %.*s %.*s %" PRIu64 " %016" PRIx64 "\n", KL_FMT(f->storage_id), KL_FMT(f->path), f->size, f->checksum);
@@ -388,7 +391,9 @@ static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, str
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
     x->garbage_stays = x->garbage_stays || rc == KL_E_CLUSTER_UNAVAILABLE;
-    KL_TRY(rc == KL_E_CLUSTER_UNAVAILABLE ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_CLUSTER_UNAVAILABLE) {
+        return rc;
+    }
     return kl__archive_remove_user(x->engine, s, &x->scope, &until, err);
 }
 
@@ -530,7 +535,9 @@ static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
     if (kl__erasure_waits(x->engine, &x->record)) {
         return kl__erasure_fail_waiting(x->record.outstanding, err);
     }
-    KL_TRY(x->record.state != KL__ERASURE_LEFT ? stop_writes(x, err) : KL_OK);
+    if (x->record.state != KL__ERASURE_LEFT) {
+        KL_TRY(stop_writes(x, err));
+    }
     kl_err_clear(&why);
     enum kl_rc shared = kl__erase_shared(x->engine, x->scope.user, NULL, kl__job_stop(x->job), &x->shared_rows, &why);
     KL_TRY(erase_own(x, err));

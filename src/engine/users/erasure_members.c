@@ -45,9 +45,10 @@ static enum kl_rc empty_folders(
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         struct kl_err later;
-        enum kl_rc one = strcmp(s->type, "filesystem") == 0
-                             ? kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later)
-                             : KL_OK;
+        if (strcmp(s->type, "filesystem") != 0) {
+            continue;
+        }
+        enum kl_rc one = kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later);
         rc = rc == KL_OK ? one : rc;
     }
     kl_cat_release(cat);
@@ -143,9 +144,14 @@ enum kl_rc kl__erasure_ask_members(
         struct kl_err why;
         kl_err_clear(&why);
         bool away = i < p.n && !p.list[i].present;
-        enum kl_rc one = away      ? KL_E_CLUSTER_UNAVAILABLE
-                         : i < p.n ? kl__peer_ask(e, (uint16_t)node, "erasure/", kl_buf_view(&question), q->stop, &why)
-                                   : take_step(e, q, stored, &why);
+        enum kl_rc one;
+        if (away) {
+            one = KL_E_CLUSTER_UNAVAILABLE;
+        } else if (i < p.n) {
+            one = kl__peer_ask(e, (uint16_t)node, "erasure/", kl_buf_view(&question), q->stop, &why);
+        } else {
+            one = take_step(e, q, stored, &why);
+        }
         if (one != KL_OK) {
             name_server(missing, node);
         }

@@ -58,7 +58,9 @@ static enum kl_rc note_rows(
     const struct kl_arena_mark mark = kl_arena_mark(&x->arena);
     for (uint64_t i = 0; x->live.n < FOUND_MAX; i++) {
         struct kl_val row[3];
-        KL_TRY(i % 1024 == 0 ? kl_until_check(&x->ctx.until, err) : KL_OK);
+        if (i % 1024 == 0) {
+            KL_TRY(kl_until_check(&x->ctx.until, err));
+        }
         KL_TRY(source->next(source, row, err));
         if (!row[0].null && kl_val_cmp(&row[0], owner) == 0) {
             struct seqs *list = row[2].i ? &x->deleted : &x->live;
@@ -155,7 +157,8 @@ static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct k
     rc = rc == KL_OK ? kl__history_note_erased(w, err) : rc;
     kl__workspace_leave(ws);
     kl__workspace_pause(ws);
-    KL_TRY(rc == KL_OK ? kl__workspace_prepare(ws, err) : rc);
+    KL_TRY(rc);
+    KL_TRY(kl__workspace_prepare(ws, err));
     return commit_workspace(x->engine, ws, err);
 }
 

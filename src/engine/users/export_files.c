@@ -144,10 +144,10 @@ enum kl_rc kl__export_submit(
         .key = kl_slice_str(key)};
     enum kl_rc rc = kl__job_submit(e, &r, ret_id, err);
     kl_buf_deinit(&parameters);
-    return rc == KL_E_EXISTS
-               ? kl_fail(
-                     err, rc, "An export of your data is queued or running already. Use SHOW EXPORT to check status")
-               : rc;
+    if (rc == KL_E_EXISTS) {
+        return kl_fail(err, rc, "An export of your data is queued or running already. Use SHOW EXPORT to check status");
+    }
+    return rc;
 }
 
 char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name) {
@@ -205,7 +205,9 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
     for (bool has_all = e->cluster == NULL; !found && !has_all;) {
         has_all = kl__exports_fetch(e, user);
         found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
-        KL_TRY(found || has_all || kl__poll_again(e, deadline_ns) ? KL_OK : KL_E_CLUSTER_UNAVAILABLE);
+        if (!found && !has_all && !kl__poll_again(e, deadline_ns)) {
+            return KL_E_CLUSTER_UNAVAILABLE;
+        }
     }
     return found && !out->failed ? KL_OK : KL_E_NOT_FOUND;
 }

@@ -340,7 +340,11 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
         struct kl_file f;
         rc = kl_file_decode(kl_iter_value(it), id, &f, err);
         rc = rc == KL_OK ? is_named(x, &scope, id, err) : rc;
-        rc = rc == KL_OK ? add_file(x, &f, err) : rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        if (rc == KL_OK) {
+            rc = add_file(x, &f, err);
+        } else if (rc == KL_E_NOT_FOUND) {
+            rc = KL_OK;
+        }
     }
     return kl_iter_end(it, rc, err);
 }
@@ -355,9 +359,13 @@ static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, ui
         .engine = x->engine, .cat = cat, .snap = x->snap, .session = &session, .visit = write_line, .ctx = x};
     x->table = kl_cat_table_by_id(cat, relation);
     x->n = 0;
-    KL_TRY(relation == KL_SYS_CALLS     ? kl__calls_each(x->engine, x->user, x->snap, write_line, x, err)
-           : relation == KL_SYS_CHANGES ? kl__changes_list(&changes, err)
-                                        : kl__standing_each(x->engine, x->user, write_line, x, err));
+    if (relation == KL_SYS_CALLS) {
+        KL_TRY(kl__calls_each(x->engine, x->user, x->snap, write_line, x, err));
+    } else if (relation == KL_SYS_CHANGES) {
+        KL_TRY(kl__changes_list(&changes, err));
+    } else {
+        KL_TRY(kl__standing_each(x->engine, x->user, write_line, x, err));
+    }
     if (x->n == 0) {
         return KL_OK;
     }
@@ -387,10 +395,13 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     if (kl__durable_is_over(s, kl_clock_wall_us())) {
         return KL_OK;
     }
-    snprintf(name, sizeof(name), "streams/%llu.%s", (unsigned long long)++x->streams,
-        kl_durable_is_json(s->content_type)   ? "json"
-        : kl_durable_is_text(s->content_type) ? "txt"
-                                              : "bin");
+    const char *extension = "bin";
+    if (kl_durable_is_json(s->content_type)) {
+        extension = "json";
+    } else if (kl_durable_is_text(s->content_type)) {
+        extension = "txt";
+    }
+    snprintf(name, sizeof(name), "streams/%llu.%s", (unsigned long long)++x->streams, extension);
     kl_buf_printf(&x->manifest, "%s\n{\"file\":\"%s\",\"path\":", x->streams == 1 ? "\n],\"streams\":[" : ",", name);
     kl_json_str(&x->manifest, kl_slice_str(path));
     kl_buf_puts(&x->manifest, ",\"content_type\":");

@@ -57,7 +57,9 @@ static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *re
     if (kl_path_exists(path) || !is_kept(e, &f)) {
         return KL_OK;
     }
-    KL_TRY(kl_store_is_writable(e->o.store) ? KL_OK : kl_fail(err, KL_E_DISK_FULL, "the disk is full"));
+    if (!kl_store_is_writable(e->o.store)) {
+        return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
+    }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));
     enum kl_rc rc = kl__export_put(file, path, err);
     unlink(file);
@@ -84,9 +86,10 @@ enum kl_rc kl__export_spread(
         const struct kl__peer *m = &p.list[i];
         replicas += m->reachable && kl__peer_ask(e, m->node, name, KL_SLICE_NONE, stop, &why) == KL_OK && m->votes;
     }
-    return replicas >= p.majority
-               ? KL_OK
-               : kl_fail(err, KL_E_IO, "the export has not reached a majority of the servers: %s", why.msg);
+    if (replicas < p.majority) {
+        return kl_fail(err, KL_E_IO, "the export has not reached a majority of the servers: %s", why.msg);
+    }
+    return KL_OK;
 }
 
 /* ---- fetching missed exports ---- */
@@ -150,9 +153,11 @@ static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct k
     struct kl__export_file f;
     KL_TRY(read_rest(ctx, rest, &f, &path, err));
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
-    return *ret_fd >= 0 ? KL_OK
-                        : kl_fail(err, errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO, "an export cannot be read: %s",
-                              strerror(errno));
+    if (*ret_fd < 0) {
+        return kl_fail(
+            err, errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO, "an export cannot be read: %s", strerror(errno));
+    }
+    return KL_OK;
 }
 
 void kl__exports_serve(struct kl_engine *e) {

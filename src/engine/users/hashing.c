@@ -127,7 +127,11 @@ static void take_turn(struct kl_task *t) {
     pthread_mutex_unlock(&h->lock);
     if (j != NULL) {
         bool cancelled = j->cancelled != NULL && atomic_load(j->cancelled);
-        run_job(j, stopping ? KL_E_SHUTTING_DOWN : cancelled ? KL_E_CANCELLED : KL_OK);
+        if (stopping) {
+            run_job(j, KL_E_SHUTTING_DOWN);
+        } else {
+            run_job(j, cancelled ? KL_E_CANCELLED : KL_OK);
+        }
     }
 }
 

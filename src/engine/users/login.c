@@ -309,8 +309,10 @@ static enum kl_rc check_login(struct op_run *r) {
     if (rc != KL_OK && open && !op->loopback) {
         return refuse_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "Remote access denied: root has no password");
     }
-    return rc == KL_OK ? KL_OK
-                       : refuse_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
+    if (rc != KL_OK) {
+        return refuse_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
+    }
+    return KL_OK;
 }
 
 /* Validates a setup request, and hashes the passwords of root and of the new dba account. */
@@ -343,9 +345,14 @@ static enum kl_rc hash_setup(struct op_run *r) {
 
 static void on_turn(struct kl__hash_job *j) {
     struct op_run *r = KL_CONTAINER_OF(j, struct op_run, job);
-    enum kl_rc rc = j->rc != KL_OK                 ? internal_error(r->op, j->rc)
-                    : r->op->kind == KL_AUTH_LOGIN ? check_login(r)
-                                                   : hash_setup(r);
+    enum kl_rc rc;
+    if (j->rc != KL_OK) {
+        rc = internal_error(r->op, j->rc);
+    } else if (r->op->kind == KL_AUTH_LOGIN) {
+        rc = check_login(r);
+    } else {
+        rc = hash_setup(r);
+    }
     if (rc != KL_OK || to_writer(r) != KL_OK) {
         r->op->task_.run = answer_task;
         kl_loop_post(r->l->loop, &r->op->task_);
@@ -371,7 +378,9 @@ static enum kl_rc find_by_email(struct op_run *r) {
 
 static enum kl_rc wait_for_turn(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    KL_TRY(op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL ? find_by_email(r) : KL_OK);
+    if (op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL) {
+        KL_TRY(find_by_email(r));
+    }
     r->job = (struct kl__hash_job){.run = on_turn,
         .cancelled = op->cancelled,
         .asker = kl_guesses_address(r->e->guesses, op->address),
@@ -489,7 +498,9 @@ void kl__logins_sweep(struct kl_engine *e) {
 static enum kl_rc take_used(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
     kl_logins_take_used(e->o.tokens, question);
     return KL_OK;
 }

@@ -62,7 +62,9 @@ static enum kl_rc answer_provision(
     r.failed = r.failed || question.len > KL_CLAIMS_MAX;
     KL_TRY(kl__check_read(&r, err));
     KL_TRY(kl_user_id_check(p.user.id, err));
-    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
     kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
     KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
     if (p.updated) {

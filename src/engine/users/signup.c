@@ -120,7 +120,9 @@ static enum kl_rc find_anonymous(
 static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
     u->updated_us = x->now_us;
     x->user = kl_arena_dup(x->op->arena, u->id);
-    KL_TRY(x->user.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+    if (x->user.ptr == NULL) {
+        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+    }
     enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REFUSE, &w->scratch, &x->cmd.err);
     return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists", "This e-mail address has an account: log in") : rc;
 }
@@ -156,9 +158,13 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
         return complete_user(x, w, s, &t, &u);
     }
     rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->cmd.err);
-    return rc == KL_OK            ? send_reset(x, w, s, "exists", &holder)
-           : rc == KL_E_NOT_FOUND ? send_mail(x, w, s, "confirm", &t)
-                                  : rc;
+    if (rc == KL_OK) {
+        return send_reset(x, w, s, "exists", &holder);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return send_mail(x, w, s, "confirm", &t);
+    }
+    return rc;
 }
 
 /* Sets t->user to the account that a confirmation completes. That is an anonymous account only if the caller proves
@@ -195,14 +201,19 @@ static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct k
         KL_TRY(find_signup(x, w, s, &t));
         rc = find_anonymous(x, w, s, &t, &u);
     }
-    KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        return refuse_token(x);
+    }
+    KL_TRY(rc);
     return complete_user(x, w, s, &t, &u);
 }
 
 static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_user holder;
     enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
 }
 
@@ -213,12 +224,17 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     struct kl_user u;
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
     rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->cmd.err) : rc;
-    KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+    if (rc == KL_E_NOT_FOUND) {
+        return refuse_token(x);
+    }
+    KL_TRY(rc);
     if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
         return refuse_token(x);
     }
     const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u.id));
-    KL_TRY(target != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+    if (target == NULL) {
+        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+    }
     kl__audit(s->batch, &(struct kl__audit_entry){.actor = u.id,
                             .action = KL_S("RESET_PASSWORD"),
                             .target = kl_slice_str(target),
@@ -317,13 +333,18 @@ static enum kl_rc check_signup(struct signup *x) {
             return refuse_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }
         op->email = kl_email_lower(op->email, op->arena);
-        KL_TRY(op->email.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+        if (op->email.ptr == NULL) {
+            return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+        }
     }
     if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) {
         /* reject an invalid token before spending time on a password hash */
         struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
         enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
-        KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+        if (rc == KL_E_NOT_FOUND) {
+            return refuse_token(x);
+        }
+        KL_TRY(rc);
         x->asked = t.user_exists ? t.password_hash : KL_SLICE_NONE;
     }
     return KL_OK;

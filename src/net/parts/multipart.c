@@ -82,10 +82,12 @@ static void read_disposition(struct kl_multipart *m, struct kl_slice value) {
     struct kl_slice rest = first ? kl_slice_from(value, (size_t)(first + 1 - value.ptr)) : KL_SLICE_NONE;
     while (next_param(&rest, &name, &text, &quoted)) {
         bool extended = kl_slice_ieq_str(name, "filename*");
-        struct kl_buf *out = kl_slice_ieq_str(name, "name")                                     ? &m->name
-                             : extended || (kl_slice_ieq_str(name, "filename") && !m->extended) ? &m->filename
-                                                                                                : NULL;
-        if (!out) {
+        struct kl_buf *out;
+        if (kl_slice_ieq_str(name, "name")) {
+            out = &m->name;
+        } else if (extended || (kl_slice_ieq_str(name, "filename") && !m->extended)) {
+            out = &m->filename;
+        } else {
             continue;
         }
         kl_buf_clear(out);
@@ -241,7 +243,8 @@ enum kl_rc kl_multipart_feed(struct kl_multipart *m, struct kl_slice bytes, stru
 }
 
 enum kl_rc kl_multipart_end(const struct kl_multipart *m, struct kl_err *err) {
-    return m->state == KL_MULTIPART_ENDED   ? KL_OK
-           : m->state == KL_MULTIPART_START ? bad(err, "the boundary is missing")
-                                            : bad(err, "the closing boundary is missing");
+    if (m->state == KL_MULTIPART_ENDED) {
+        return KL_OK;
+    }
+    return bad(err, m->state == KL_MULTIPART_START ? "the boundary is missing" : "the closing boundary is missing");
 }

@@ -98,7 +98,11 @@ static void take_bounds(struct box *b, int col) {
             }
         }
     }
-    b->points += below && above ? SCORE_RANGE : below || above ? SCORE_HALF : 0;
+    if (below && above) {
+        b->points += SCORE_RANGE;
+    } else if (below || above) {
+        b->points += SCORE_HALF;
+    }
 }
 
 /* Finds an equality on a column, or an IS NULL test if `key` is an index, and marks it as used. Top-level conditions
@@ -177,7 +181,9 @@ static enum kl_rc keep_box(const struct kl_chooser *c, const struct box *b, stru
     size_t n_eq = p->n_eq + p->n_eq_after;
     const struct kl_expr **eq = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, n_eq + 1);
     struct kl_access_bound *bounds = KL_ARENA_ARRAY(c->in->arena, struct kl_access_bound, p->n_bounds + 1);
-    KL_TRY(eq && bounds ? KL_OK : kl_sql__no_room(c->err));
+    if (!eq || !bounds) {
+        return kl_sql__no_room(c->err);
+    }
     *to = *p;
     to->eq = memcpy(eq, b->eq, n_eq * sizeof(*eq));
     to->bounds = memcpy(bounds, b->bounds, p->n_bounds * sizeof(*bounds));
@@ -253,7 +259,11 @@ static void add_candidate(
     if (arms && (!narrows || (!key && !differ))) {
         return;
     }
-    x.score = optional ? SCORE_FIRST : arms ? KL_MIN(x.score, SCORE_UNIQUE - SCORE_EQ) - 1 : x.score;
+    if (optional) {
+        x.score = SCORE_FIRST;
+    } else if (arms) {
+        x.score = KL_MIN(x.score, SCORE_UNIQUE - SCORE_EQ) - 1;
+    }
     if (key && c->in->n_order > 0) {
         kl_chooser__order(c, key, x.n_fixed, &x.order);
     }
@@ -265,7 +275,9 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     const struct kl_table *t = c->in->table;
     all->keys = KL_ARENA_ARRAY(&c->arena, struct kl_key_cols, t->n_indexes + 1);
     all->list = KL_ARENA_ARRAY(&c->arena, struct candidate, (t->n_indexes + 2) * (c->n_ors + 1));
-    KL_TRY(all->keys && all->list ? KL_OK : kl_sql__no_room(c->err));
+    if (!all->keys || !all->list) {
+        return kl_sql__no_room(c->err);
+    }
     if (t->n_pk > 0) {
         all->keys[all->n_keys++] = (struct kl_key_cols){.cols = t->pk, .n = t->n_pk, .unique = true};
     }
@@ -296,7 +308,9 @@ static enum kl_rc keep_candidate(
         return keep_box(c, &b, ret);
     }
     struct kl_access_path *arms = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, x->arms->n);
-    KL_TRY(arms ? KL_OK : kl_sql__no_room(c->err));
+    if (!arms) {
+        return kl_sql__no_room(c->err);
+    }
     for (size_t i = 0; i < x->arms->n; i++) {
         fill_arm(c, all, x, i, &b);
         KL_TRY(keep_box(c, &b, &arms[i]));
@@ -319,9 +333,12 @@ static bool adds_to(const struct kl_chooser *c, const struct candidate *x, const
 }
 
 static int rank_of(const struct kl_chooser *c, const struct candidate *x) {
-    int order = !x->order.ordered ? (int)KL_MIN(x->order.n_ordered, (size_t)SCORE_ORDERED - 1)
-                : c->in->limit    ? 2 * SCORE_ORDERED
-                                  : SCORE_ORDERED;
+    int order;
+    if (x->order.ordered) {
+        order = c->in->limit ? 2 * SCORE_ORDERED : SCORE_ORDERED;
+    } else {
+        order = (int)KL_MIN(x->order.n_ordered, (size_t)SCORE_ORDERED - 1);
+    }
     return x->score + order + (x->exact && x->score > 0 ? SCORE_KEY : 0);
 }
 
@@ -357,7 +374,9 @@ static enum kl_rc keep_others(
         }
     }
     struct kl_access_path *others = n > 1 ? KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, n - 1) : NULL;
-    KL_TRY(others || n == 1 ? KL_OK : kl_sql__no_room(c->err));
+    if (!others && n != 1) {
+        return kl_sql__no_room(c->err);
+    }
     for (size_t i = 1; i < n; i++) {
         KL_TRY(keep_candidate(c, all, kept[i], &others[i - 1]));
     }
@@ -389,7 +408,9 @@ static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candid
         return KL_OK;
     }
     struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_others + 1);
-    KL_TRY(others ? KL_OK : kl_sql__no_room(c->err));
+    if (!others) {
+        return kl_sql__no_room(c->err);
+    }
     for (size_t i = 0; i < p->n_others; i++) {
         others[i] = p->others[i];
     }
@@ -432,15 +453,21 @@ static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
     struct tests tests = {0};
     if (!add_tests(in, in->filter, &tests)) {
         tests = (struct tests){.list = KL_ARENA_ARRAY(&c->arena, struct kl_expr *, tests.n + 1)};
-        KL_TRY(tests.list ? KL_OK : kl_sql__no_room(c->err));
+        if (!tests.list) {
+            return kl_sql__no_room(c->err);
+        }
         add_tests(in, in->filter, &tests);
         test = tests.list[0];
-        KL_TRY(tests.n > 1 ? kl_expr_logic(&b, KL_EXPR_AND, tests.list, tests.n, 0, &test, c->err) : KL_OK);
+        if (tests.n > 1) {
+            KL_TRY(kl_expr_logic(&b, KL_EXPR_AND, tests.list, tests.n, 0, &test, c->err));
+        }
     }
     size_t n_slots = tests.n > 0 ? kl_expr_slots_read(test) : 0;
     struct kl_access_sieve *s = KL_ARENA_NEW(in->arena, struct kl_access_sieve);
     int16_t *slots = KL_ARENA_ARRAY(in->arena, int16_t, n_slots + 1);
-    KL_TRY(s && slots ? KL_OK : kl_sql__no_room(c->err));
+    if (!s || !slots) {
+        return kl_sql__no_room(c->err);
+    }
     for (size_t i = 0; i < n_slots; i++) {
         slots[i] = in->slots[i];
     }
@@ -482,7 +509,9 @@ static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p
         }
     }
     const struct kl_expr **pk = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, t->n_pk);
-    KL_TRY(pk ? KL_OK : kl_sql__no_room(c->err));
+    if (!pk) {
+        return kl_sql__no_room(c->err);
+    }
     *p = (struct kl_access_path){.pk = memcpy(pk, found, t->n_pk * sizeof(*pk)),
         .key_alone = !c->in->guard && sees_key_alone(c, c->in->filter),
         .ordered = true,
@@ -495,13 +524,20 @@ static struct kl_access_path by_seq(const struct kl_chooser *c) {
     struct kl_access_path p = {0};
     const struct kl_expr *at = find_value(c, KL_COL_SEQ, KL_OP_EQ);
     const struct kl_expr *above = find_value(c, KL_COL_SEQ, KL_OP_GT), *below = find_value(c, KL_COL_SEQ, KL_OP_LT);
-    p.after_seq = at ? at : above ? above : find_value(c, KL_COL_SEQ, KL_OP_GE);
-    p.upto_seq = at ? at : below ? below : find_value(c, KL_COL_SEQ, KL_OP_LE);
+    if (at) {
+        p.after_seq = p.upto_seq = at;
+    } else {
+        p.after_seq = above ? above : find_value(c, KL_COL_SEQ, KL_OP_GE);
+        p.upto_seq = below ? below : find_value(c, KL_COL_SEQ, KL_OP_LE);
+    }
     p.ordered = kl_chooser__seq_order(c, &p.backward);
-    p.score = at                          ? SCORE_UNIQUE + SCORE_EQ
-              : p.after_seq && p.upto_seq ? SCORE_FIRST + SCORE_RANGE + SCORE_SEQ
-              : p.after_seq || p.upto_seq ? SCORE_FIRST + SCORE_HALF + SCORE_SEQ
-                                          : 0;
+    if (at) {
+        p.score = SCORE_UNIQUE + SCORE_EQ;
+    } else if (p.after_seq && p.upto_seq) {
+        p.score = SCORE_FIRST + SCORE_RANGE + SCORE_SEQ;
+    } else if (p.after_seq || p.upto_seq) {
+        p.score = SCORE_FIRST + SCORE_HALF + SCORE_SEQ;
+    }
     return p;
 }
 
@@ -537,7 +573,9 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_table *t = c->in->table;
     struct candidates all = {0};
     *p = by_seq(c);
-    KL_TRY(t->type != KL_TABLE_STREAM && t->n_pk > 0 ? try_point(c, p) : KL_OK);
+    if (t->type != KL_TABLE_STREAM && t->n_pk > 0) {
+        KL_TRY(try_point(c, p));
+    }
     if (p->pk || t->type == KL_TABLE_STREAM) {
         return KL_OK;
     }
@@ -558,7 +596,9 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     p->nulls_col = x->order.nulls_col;
     p->limit = c->in->limit;
     p->offset = c->in->offset;
-    KL_TRY(has_order(p) && !p->exact ? keep_sieve(c, p) : KL_OK);
+    if (has_order(p) && !p->exact) {
+        KL_TRY(keep_sieve(c, p));
+    }
     KL_TRY(keep_others(c, &all, x, p));
     return keep_skip_scan(c, &all, p);
 }
@@ -578,7 +618,10 @@ static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
         return KL_OK;
     }
     struct kl_access_path *ends = KL_ARENA_ARRAY(in->arena, struct kl_access_path, in->n_aggs);
-    KL_TRY(ends ? kl_expr_const(&b, kl_val_i64(1), &one, c->err) : kl_sql__no_room(c->err));
+    if (!ends) {
+        return kl_sql__no_room(c->err);
+    }
+    KL_TRY(kl_expr_const(&b, kl_val_i64(1), &one, c->err));
     for (size_t i = 0; i < in->n_aggs; i++) {
         struct kl_order_key key = {.expr = in->aggs[i].arg, .descending = in->aggs[i].kind == KL_AGG_MAX};
         struct kl_access_input first = *in;
@@ -592,7 +635,9 @@ static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
         if (rc != KL_OK || !ends[i].ordered) {
             return rc;
         }
-        KL_TRY(ends[i].sieve ? KL_OK : keep_sieve(c, &ends[i]));
+        if (!ends[i].sieve) {
+            KL_TRY(keep_sieve(c, &ends[i]));
+        }
     }
     *p = (struct kl_access_path){.ends = ends, .n_ends = in->n_aggs, .score = p->score};
     return KL_OK;
@@ -607,13 +652,17 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     size_t n_ranges;
     bool stored = in->table->type != KL_TABLE_STREAM;
     KL_TRY(choose_path(c, p));
-    KL_TRY(in->filter && stored && p->score < SCORE_PREFIX ? kl_sql__find_search(in, &search, c->err) : KL_OK);
+    if (in->filter && stored && p->score < SCORE_PREFIX) {
+        KL_TRY(kl_sql__find_search(in, &search, c->err));
+    }
     if (search) {
         *p = (struct kl_access_path){.search = search, .score = SCORE_PREFIX - 1};
     } else if (stored && in->n_aggs > 0 && p->score < SCORE_UNIQUE) {
         KL_TRY(try_ends(c, p));
     }
-    KL_TRY(p->pk ? KL_OK : kl_chooser__agreement(c, &p->when));
+    if (!p->pk) {
+        KL_TRY(kl_chooser__agreement(c, &p->when));
+    }
     KL_TRY(kl_chooser__ranges(c, &ranges, &n_ranges));
     p->filter_ranges = ranges;
     p->n_filter_ranges = n_ranges;

@@ -30,7 +30,18 @@ static bool comparable(struct kl_type column, struct kl_type value) {
     return column.id == value.id && kl_type_ops(column.id)->is_key;
 }
 
-static int int_width(uint8_t id) { return id == KL_T_SMALLINT ? 2 : id == KL_T_INT ? 4 : id == KL_T_BIGINT ? 8 : 0; }
+static int int_width(uint8_t id) {
+    switch (id) {
+    case KL_T_SMALLINT:
+        return 2;
+    case KL_T_INT:
+        return 4;
+    case KL_T_BIGINT:
+        return 8;
+    default:
+        return 0;
+    }
+}
 
 /* Returns true if the cast cannot fail and preserves every value. */
 static bool is_widening(struct kl_type from, struct kl_type to) {
@@ -112,7 +123,9 @@ static struct kl_cond cond_of(int col, unsigned op, struct kl_expr *const *value
  * argument array of some node. */
 static enum kl_rc add_kept(struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
     cond.values = KL_ARENA_NEW(c->in->arena, const struct kl_expr *);
-    KL_TRY(cond.values ? KL_OK : kl_sql__no_room(c->err));
+    if (!cond.values) {
+        return kl_sql__no_room(c->err);
+    }
     cond.values[0] = e;
     cond.n = 1;
     add_cond(to, cond);
@@ -260,7 +273,9 @@ static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const stru
     }
     struct kl_cond list = {.op = counted.n == 1 ? KL_OP_EQ : KL_COND_IN,
         .values = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, counted.n)};
-    KL_TRY(list.values ? KL_OK : kl_sql__no_room(c->err));
+    if (!list.values) {
+        return kl_sql__no_room(c->err);
+    }
     collect_list(c, e, &list);
     add_cond(to, list);
     return KL_OK;
@@ -345,12 +360,22 @@ static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct
 
 /* Expands a row comparison into arms. For example, (a, b) <= (x, y) becomes a < x OR (a = x AND b <= y). */
 static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
-    unsigned strict = e->op == KL_OP_LE ? KL_OP_LT : e->op == KL_OP_GE ? KL_OP_GT : e->op;
+    unsigned strict = e->op;
+    if (e->op == KL_OP_LE) {
+        strict = KL_OP_LT;
+    } else if (e->op == KL_OP_GE) {
+        strict = KL_OP_GT;
+    }
     size_t n_pairs = e->n_args / 2;
     KL_TRY(new_arms(c, KL_MIN(n_pairs, (size_t)KL_INDEX_COLS_MAX + 1), ret));
     for (size_t i = 0; i < ret->n; i++) {
         KL_TRY(new_conds(c, LEAF_CONDS * (i + 1), &ret->list[i]));
-        unsigned last = i + 1 == n_pairs ? e->op : i + 1 == ret->n ? KL_OP_NE /* no index has more */ : strict;
+        unsigned last = strict;
+        if (i + 1 == n_pairs) {
+            last = e->op;
+        } else if (i + 1 == ret->n) {
+            last = KL_OP_NE; /* adds no condition, because no index has this many columns */
+        }
         for (size_t k = 0; k <= i; k++) {
             add_comparison(c, &ret->list[i], &e->args[2 * k], k < i ? KL_OP_EQ : last, &e->args[2 * k + 1]);
         }
@@ -365,7 +390,9 @@ static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct 
 static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
     struct kl_arms *each = KL_ARENA_ARRAY(&c->arena, struct kl_arms, e->n_args);
     size_t n = 0;
-    KL_TRY(each ? KL_OK : kl_sql__no_room(c->err));
+    if (!each) {
+        return kl_sql__no_room(c->err);
+    }
     ret->n = 0;
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(arms_of(c, e->args[i], &each[i]));
@@ -413,7 +440,12 @@ static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct 
 /* Adds the bound that a row comparison implies for its first column, for use in predicate ranges. For example, (a, b) <
  * (x, y) implies a <= x. */
 static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
-    unsigned op = rows->op == KL_OP_LT ? KL_OP_LE : rows->op == KL_OP_GT ? KL_OP_GE : rows->op;
+    unsigned op = rows->op;
+    if (rows->op == KL_OP_LT) {
+        op = KL_OP_LE;
+    } else if (rows->op == KL_OP_GT) {
+        op = KL_OP_GE;
+    }
     size_t n = c->top.n;
     add_comparison(c, &c->top, &rows->args[0], op, &rows->args[1]);
     for (; n < c->top.n; n++) {
@@ -450,7 +482,9 @@ enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *
     *c = (struct kl_chooser){.in = in, .err = err};
     kl_arena_init(&c->arena, ARENA_BYTES);
     KL_TRY(new_conds(c, KL_CONDS_MAX, &c->top));
-    KL_TRY(in->filter ? collect(c, in->filter) : KL_OK);
+    if (in->filter) {
+        KL_TRY(collect(c, in->filter));
+    }
     c->in_guard = true;
     for (const struct kl_guard *g = in->guard; g; g = g->next) {
         KL_TRY(collect(c, g->test));

@@ -40,7 +40,9 @@ static struct kl_predicate_range range_of(const struct kl_chooser *c, int col) {
 enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n) {
     struct kl_predicate_range *list = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, c->top.n + 1);
     size_t n = 0;
-    KL_TRY(list ? KL_OK : kl_sql__no_room(c->err));
+    if (!list) {
+        return kl_sql__no_room(c->err);
+    }
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
         bool is_new = x->col >= 0 && !x->only_path;
         for (size_t i = 0; is_new && i < n; i++) {
@@ -79,9 +81,18 @@ static bool is_unique(const struct kl_table *t, int col) {
 static int score_range(const struct kl_table *t, const struct kl_predicate_range *d) {
     if (d->n_in == 1) {
         bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;
-        return flag ? DEMAND_FLAG : is_unique(t, d->col) ? DEMAND_KEY : DEMAND_EQ;
+        if (flag) {
+            return DEMAND_FLAG;
+        }
+        return is_unique(t, d->col) ? DEMAND_KEY : DEMAND_EQ;
     }
-    return d->n_in > 0 || d->in_set ? DEMAND_IN : d->lo && d->hi ? DEMAND_RANGE : d->lo || d->hi ? DEMAND_HALF : 0;
+    if (d->n_in > 0 || d->in_set) {
+        return DEMAND_IN;
+    }
+    if (d->lo && d->hi) {
+        return DEMAND_RANGE;
+    }
+    return d->lo || d->hi ? DEMAND_HALF : 0;
 }
 
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err) {

@@ -93,7 +93,9 @@ static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f,
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     const PgQuery__Node *n = sort->node;
     struct kl_expr *e;
-    KL_TRY(sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING ? other_form(b, f, err) : KL_OK);
+    if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
+        return other_form(b, f, err);
+    }
     KL_TRY(kl_sql__enum_sort_key(&enums, NULL, &n, err));
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));
     ret->expr = e;
@@ -112,7 +114,9 @@ static enum kl_rc bind_inner_order(
     keys[0].expr = agg->arg;
     for (size_t i = 0; i < f->n_agg_order; i++) {
         KL_TRY(bind_sort_key(b, f, f->agg_order[i]->sort_by, &keys[i], err));
-        KL_TRY(agg->distinct && !kl_sql__same_expr(keys[i].expr, agg->arg) ? other_form(b, f, err) : KL_OK);
+        if (agg->distinct && !kl_sql__same_expr(keys[i].expr, agg->arg)) {
+            return other_form(b, f, err);
+        }
     }
     agg->order = keys;
     agg->n_order = agg->kind < KL_AGG_STRING ? 0 : KL_MAX(f->n_agg_order, (size_t)agg->distinct);
@@ -126,10 +130,10 @@ static enum kl_rc bind_arguments(
     int at = kl_sql__at(b, f->location);
     struct kl_expr *args[2] = {NULL, NULL};
     if (f->n_args != n) {
-        return agg->kind > KL_AGG_AVG || f->over
-                   ? other_form(b, f, err)
-                   : kl_fail_at(
-                         err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
+        if (agg->kind > KL_AGG_AVG || f->over) {
+            return other_form(b, f, err);
+        }
+        return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
     }
     for (size_t i = 0; i < n; i++) {
         if (!f->over && kl_sql__has_aggregate(f->args[i])) {
@@ -137,13 +141,21 @@ static enum kl_rc bind_arguments(
                 "aggregate function calls cannot be nested");
         }
         bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
-        KL_TRY(!as_json                    ? kl_sql__bind_expr(b, f->args[i], &args[i], err)
-               : agg->kind == KL_AGG_COUNT ? kl_sql__bind_counted(b, f->args[i], &args[i], err)
-                                           : kl_sql__bind_as_json(b, f->args[i], &args[i], err));
+        if (!as_json) {
+            KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
+        } else if (agg->kind == KL_AGG_COUNT) {
+            KL_TRY(kl_sql__bind_counted(b, f->args[i], &args[i], err));
+        } else {
+            KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
+        }
         bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG) || kl_expr__is_array(args[i]);
-        KL_TRY(needs_order && !is_comparable(args[i]) ? other_form(b, f, err) : KL_OK);
+        if (needs_order && !is_comparable(args[i])) {
+            return other_form(b, f, err);
+        }
         if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {
-            KL_TRY(kl_pg_is_array(args[i]->type) ? other_form(b, f, err) : KL_OK);
+            if (kl_pg_is_array(args[i]->type)) {
+                return other_form(b, f, err);
+            }
             KL_TRY(kl_expr__coerce(&b->eb, args[i], KL_TYPE(TEXT), at, &args[i], err));
         }
     }
@@ -185,8 +197,12 @@ static enum kl_rc bind_percentile(
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
     struct kl_expr *fraction, *value;
-    KL_TRY(key != NULL ? KL_OK : kl_sql__no_room(err));
-    KL_TRY(f->n_args == 1 && f->n_agg_order == 1 && !f->over ? KL_OK : other_form(b, f, err));
+    if (key == NULL) {
+        return kl_sql__no_room(err);
+    }
+    if (f->n_args != 1 || f->n_agg_order != 1 || f->over) {
+        return other_form(b, f, err);
+    }
     KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
     KL_TRY(bind_sort_key(b, f, f->agg_order[0]->sort_by, key, err));
     value = (struct kl_expr *)key->expr;
@@ -195,10 +211,14 @@ static enum kl_rc bind_percentile(
                 !(fraction->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) && !kl_expr__is_unknown(value) &&
                 kl_sql__enum_of(&enums, f->agg_order[0]->sort_by->node) == NULL &&
                 (!is_cont || kl_type_is_number(value->type.id));
-    KL_TRY(fits ? KL_OK : other_form(b, f, err));
+    if (!fits) {
+        return other_form(b, f, err);
+    }
     kl_expr_expect(&b->eb, fraction, KL_TYPE(DOUBLE));
     KL_TRY(kl_expr_cast(&b->eb, fraction, KL_TYPE(DOUBLE), 0, &fraction, err));
-    KL_TRY(is_cont ? kl_expr_cast(&b->eb, value, KL_TYPE(DOUBLE), 0, &value, err) : KL_OK);
+    if (is_cont) {
+        KL_TRY(kl_expr_cast(&b->eb, value, KL_TYPE(DOUBLE), 0, &value, err));
+    }
     agg->arg = key->expr = value;
     agg->second = fraction;
     agg->order = key;
@@ -210,17 +230,23 @@ static enum kl_rc bind_percentile(
  * during type inference. */
 static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     agg->distinct = f->agg_distinct && !b->column_type;
-    KL_TRY(!f->agg_within_group == !is_percentile(agg->kind) ? KL_OK : other_form(b, f, err));
-    KL_TRY(f->agg_within_group              ? bind_percentile(b, f, agg, err)
-           : agg->kind != KL_AGG_COUNT_STAR ? bind_arguments(b, f, agg, err)
-                                            : KL_OK);
+    if ((f->agg_within_group != 0) != is_percentile(agg->kind)) {
+        return other_form(b, f, err);
+    }
+    if (f->agg_within_group) {
+        KL_TRY(bind_percentile(b, f, agg, err));
+    } else if (agg->kind != KL_AGG_COUNT_STAR) {
+        KL_TRY(bind_arguments(b, f, agg, err));
+    }
     if (f->agg_filter && !b->column_type) {
         struct kl_expr *filter;
         KL_TRY(kl_sql__bind_condition(b, f->agg_filter, "FILTER", &filter, err));
         agg->filter = filter;
     }
     bool has_order = (agg->distinct || f->n_agg_order > 0) && !f->agg_within_group;
-    KL_TRY(has_order && !b->column_type ? bind_inner_order(b, f, agg, err) : KL_OK);
+    if (has_order && !b->column_type) {
+        KL_TRY(bind_inner_order(b, f, agg, err));
+    }
     return bind_type(b, f, agg, err);
 }
 
@@ -244,9 +270,11 @@ enum kl_rc kl_sql__bind_aggregate(
     bool collects = b->collect_aggs;
     int at = kl_sql__at(b, f->location);
     if (stages != NULL ? stages->no_aggregates : !collects) {
-        return stages != NULL ? other_form(b, f, err)
-                              : kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
-                                    b->no_columns ? b->no_columns : "WHERE");
+        if (stages != NULL) {
+            return other_form(b, f, err);
+        }
+        return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
+            b->no_columns ? b->no_columns : "WHERE");
     }
     b->collect_aggs = false;
     b->stages = &inside;
@@ -263,7 +291,9 @@ enum kl_rc kl_sql__bind_aggregate(
     }
     if (i == b->n_aggs) {
         b->aggs = with_room(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));
-        KL_TRY(b->aggs != NULL ? KL_OK : kl_sql__no_room(err));
+        if (b->aggs == NULL) {
+            return kl_sql__no_room(err);
+        }
         b->aggs[b->n_aggs++] = agg;
     }
     return kl_expr_result(&b->eb, (unsigned)i, agg.type, kind > KL_AGG_COUNT, ret, err);
@@ -317,7 +347,9 @@ static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, str
     w->n_partition = def->n_partition_clause;
     w->n_keys = w->n_partition + def->n_order_clause;
     struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, w->n_keys + 1);
-    KL_TRY(keys != NULL ? KL_OK : kl_sql__no_room(err));
+    if (keys == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (size_t i = 0; i < w->n_keys; i++) {
         PgQuery__SortBy ascending = PG_QUERY__SORT_BY__INIT;
         ascending.node = i < w->n_partition ? def->partition_clause[i] : NULL;
@@ -336,7 +368,9 @@ static enum kl_rc bind_distance(
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));
     bool may_vary = w->kind == KL_WINDOW_LAG || w->kind == KL_WINDOW_LEAD;
     bool fits = (kl_expr__is_unknown(e) || kl_type_is_integer(e->type.id)) && (may_vary || !(e->flags & KL_EXPR_ROW));
-    KL_TRY(fits ? KL_OK : other_form(b, f, err));
+    if (!fits) {
+        return other_form(b, f, err);
+    }
     kl_expr_expect(&b->eb, e, KL_TYPE(INT));
     KL_TRY(kl_expr__coerce(&b->eb, e, KL_TYPE(BIGINT), kl_sql__at(b, f->location), &e, err));
     w->distance = e;
@@ -348,12 +382,18 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     struct kl_expr *both[2] = {NULL, NULL};
     int at = kl_sql__at(b, f->location);
     KL_TRY(kl_sql__bind_expr(b, f->args[0], &both[0], err));
-    KL_TRY(is_comparable(both[0]) && !kl_expr__is_unknown(both[0]) ? KL_OK : other_form(b, f, err));
+    if (!is_comparable(both[0]) || kl_expr__is_unknown(both[0])) {
+        return other_form(b, f, err);
+    }
     w->call.type = both[0]->type;
-    KL_TRY(f->n_args > 1 ? bind_distance(b, f, f->args[1], w, err) : KL_OK);
+    if (f->n_args > 1) {
+        KL_TRY(bind_distance(b, f, f->args[1], w, err));
+    }
     if (f->n_args > 2) {
         KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
-        KL_TRY(kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) ? other_form(b, f, err) : KL_OK);
+        if (kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) != KL_OK) {
+            return other_form(b, f, err);
+        }
     }
     w->call.arg = both[0];
     w->call.second = both[1];
@@ -389,9 +429,10 @@ static enum kl_rc bind_function(
             f->n_args >= known[i].least_args) {
             w->kind = known[i].kind;
             w->call.type = (struct kl_type){.id = known[i].type};
-            return known[i].type == KL_T_NULL ? bind_value(b, f, w, err)
-                   : f->n_args > 0            ? bind_distance(b, f, f->args[0], w, err)
-                                              : KL_OK;
+            if (known[i].type == KL_T_NULL) {
+                return bind_value(b, f, w, err);
+            }
+            return f->n_args > 0 ? bind_distance(b, f, f->args[0], w, err) : KL_OK;
         }
     }
     return other_form(b, f, err);
@@ -409,7 +450,9 @@ enum kl_rc kl_sql__bind_window(
     KL_TRY(bind_over(b, f, &w, err));
     s->no_windows = false;
     s->windows = with_room(b->eb.arena, s->windows, s->n_windows, sizeof(w));
-    KL_TRY(s->windows != NULL ? KL_OK : kl_sql__no_room(err));
+    if (s->windows == NULL) {
+        return kl_sql__no_room(err);
+    }
     s->windows[s->n_windows] = w;
     return kl_expr_result(&b->eb, (unsigned)(2 * KL_RESULTS_MAX + s->n_windows++), w.call.type, true, ret, err);
 }

@@ -178,7 +178,10 @@ static bool is_given(const PgQuery__Node *n) {
  * to label positions, so an equality can still use an index. */
 static PgQuery__Node *compared(struct rewriting *w, PgQuery__Node *n, const struct kl_enum *e, bool ordered) {
     if (n->node_case != PG_QUERY__NODE__NODE_LIST) {
-        return ordered ? call(w, "_enum_position", n, e) : is_given(n) ? call(w, "_enum_value", n, e) : n;
+        if (ordered) {
+            return call(w, "_enum_position", n, e);
+        }
+        return is_given(n) ? call(w, "_enum_value", n, e) : n;
     }
     PgQuery__List list = *n->list;
     bool changed = false;

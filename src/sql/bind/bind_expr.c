@@ -93,12 +93,22 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
     if (col == KL_COL_DELETED && b->deleted_is_false) {
         return kl_expr_const(&b->eb, kl_val_bool(false), ret, err);
     }
-    size_t place = col >= 0 ? (size_t)col : col == KL_COL_SEQ ? t->n_cols : t->n_cols + 1;
+    size_t place;
+    struct kl_type type;
+    if (col >= 0) {
+        place = (size_t)col;
+        type = t->cols[col].type;
+    } else if (col == KL_COL_SEQ) {
+        place = t->n_cols;
+        type = KL_TYPE(BIGINT);
+    } else {
+        place = t->n_cols + 1;
+        type = KL_TYPE(BOOLEAN);
+    }
     if (b->slot_of[place] == 0) {
         b->slots[b->n_slots++] = (int16_t)col;
         b->slot_of[place] = (uint16_t)b->n_slots;
     }
-    struct kl_type type = col >= 0 ? t->cols[col].type : col == KL_COL_SEQ ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
     bool nullable = col >= 0 && t->cols[col].nullable;
     return kl_expr_slot(&b->eb, b->slot_of[place] - 1u, type, nullable, ret, err);
 }
@@ -295,7 +305,9 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     int col;
     const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
     const char *language = t ? kl_sql__search_language(t, col) : NULL;
-    KL_TRY(language ? kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err) : KL_OK);
+    if (language) {
+        KL_TRY(kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err));
+    }
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
 
@@ -350,9 +362,10 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
 
 PgQuery__AExprKind kl_sql__kind_of(const char *op) {
     const char *like = op ? strstr(op, "~~") : NULL;
-    return !like            ? PG_QUERY__A__EXPR__KIND__AEXPR_OP
-           : like[2] == '*' ? PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE
-                            : PG_QUERY__A__EXPR__KIND__AEXPR_LIKE;
+    if (!like) {
+        return PG_QUERY__A__EXPR__KIND__AEXPR_OP;
+    }
+    return like[2] == '*' ? PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE : PG_QUERY__A__EXPR__KIND__AEXPR_LIKE;
 }
 
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err);
@@ -373,9 +386,11 @@ static enum kl_rc bind_each(
         KL_TRY(bind_a_expr(b, &one, &list[i], err));
     }
     *ret = list[0];
-    return a->n_elements == 1 ? KL_OK
-                              : kl_expr_logic(&b->eb, all ? KL_EXPR_AND : KL_EXPR_OR, list, a->n_elements,
-                                    kl_sql__at(b, e->location), ret, err);
+    if (a->n_elements == 1) {
+        return KL_OK;
+    }
+    return kl_expr_logic(
+        &b->eb, all ? KL_EXPR_AND : KL_EXPR_OR, list, a->n_elements, kl_sql__at(b, e->location), ret, err);
 }
 
 /* Binds x = ANY($1) or x <> ALL($1::int[]). In a live query, a literal that was turned into a parameter is not
@@ -518,7 +533,9 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
     const struct kl_scope_item *row = of_row ? kl_scope__row(b->scope, e->lexpr->column_ref) : NULL;
     if (row && !row->value) {
         pair[0] = row->marker;
-        KL_TRY(pair[0] ? KL_OK : kl_expr_const(&b->eb, kl_val_bool(true), &pair[0], err));
+        if (!pair[0]) {
+            KL_TRY(kl_expr_const(&b->eb, kl_val_bool(true), &pair[0], err));
+        }
         return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
@@ -571,9 +588,12 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
 /* ---- logic and tests ---- */
 static enum kl_rc bind_bool(struct kl_binder *b, const PgQuery__BoolExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args;
-    enum kl_expr_bool op = e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR  ? KL_EXPR_AND
-                           : e->boolop == PG_QUERY__BOOL_EXPR_TYPE__OR_EXPR ? KL_EXPR_OR
-                                                                            : KL_EXPR_NOT;
+    enum kl_expr_bool op = KL_EXPR_NOT;
+    if (e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR) {
+        op = KL_EXPR_AND;
+    } else if (e->boolop == PG_QUERY__BOOL_EXPR_TYPE__OR_EXPR) {
+        op = KL_EXPR_OR;
+    }
     KL_TRY(bind_list(b, e->args, e->n_args, &args, err));
     return kl_expr_logic(&b->eb, op, args, e->n_args, kl_sql__at(b, e->location), ret, err);
 }
@@ -647,7 +667,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
     if (b->narrow && to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0 && !c->type_name->pct_type) {
         enum kl_rc rc = kl_sql__bind_expr(b, c->arg, &arg, err);
-        KL_TRY(b->column_type ? KL_OK : rc);
+        if (!b->column_type) {
+            KL_TRY(rc);
+        }
         to = kl_sql__numeric_for(rc == KL_OK ? kl_expr_type(arg) : KL_TYPE(NULL), to);
         return b->column_type ? kl_expr_slot(&b->eb, 0, to, true, ret, err)
                               : kl_expr_cast(&b->eb, arg, to, kl_sql__at(b, c->location), ret, err);
@@ -690,13 +712,6 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
         KL_TRY(kl_sql__bind_expr(b, c->defresult, &otherwise, err));
     }
     return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
-}
-
-static enum kl_rc bind_named(struct kl_binder *b, struct kl_slice name, PgQuery__Node *const *nodes, size_t n,
-    int location, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr **args;
-    KL_TRY(bind_list(b, nodes, n, &args, err));
-    return kl_expr_call(&b->eb, name, args, n, kl_sql__at(b, location), ret, err);
 }
 
 static bool is_comparison(const PgQuery__AExpr *e) {
@@ -786,7 +801,10 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_MIN_MAX_EXPR: {
         const PgQuery__MinMaxExpr *m = n->min_max_expr;
         bool greatest = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST;
-        return bind_named(b, greatest ? KL_S("greatest") : KL_S("least"), m->args, m->n_args, m->location, ret, err);
+        struct kl_expr **args;
+        KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
+        return kl_expr_call(
+            &b->eb, greatest ? KL_S("greatest") : KL_S("least"), args, m->n_args, kl_sql__at(b, m->location), ret, err);
     }
     case PG_QUERY__NODE__NODE_SUB_LINK: {
         if (b->bind_link) {

@@ -27,8 +27,12 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     const struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
     struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
     const struct kl_binder *b = parent != NULL ? &parent->b : p->top;
-    KL_TRY(s != NULL ? KL_OK : kl_sql__no_room(p->err));
-    KL_TRY(query->node_case == PG_QUERY__NODE__NODE_SELECT_STMT ? KL_OK : kl_planner__decline(p, "this query"));
+    if (s == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    if (query->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
+        return kl_planner__decline(p, "this query");
+    }
     s->depth = parent != NULL ? parent->depth + 1 : 0;
     if (s->depth > NESTING_MAX || p->stack - (const char *)__builtin_frame_address(0) > STACK_BYTES) {
         return kl_planner__decline(p, "so deep a nesting");
@@ -89,7 +93,9 @@ static enum kl_rc add_query_item(
     struct kl_scope_item item = {0};
     struct kl_relation *r;
     KL_TRY(kl_from__describe(inner, &item));
-    KL_TRY(n->view != NULL ? kl_from__name_as_view(inner, n->view, &item) : KL_OK);
+    if (n->view != NULL) {
+        KL_TRY(kl_from__name_as_view(inner, n->view, &item));
+    }
     if (can_flatten(to, q)) {
         to->q->select.order = q->select.order;
         to->q->select.n_order = q->select.n_order;
@@ -145,7 +151,9 @@ static enum kl_rc bind_itself(
     }
     self->is_read = true;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
-    KL_TRY(item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (item.columns == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t i = 0; i < item.n_columns; i++) {
         item.columns[i] = self->row.columns[i];
         KL_TRY(kl_planner__variable(p, self->relation, i, item.columns[i].expr->type, true, &item.columns[i].expr));
@@ -216,7 +224,9 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
             n.with = w->item;
             return bind_with_item(to, w, &n);
         }
-        KL_TRY(names_later_item(w, v->relname) ? kl_planner__decline(s->p, "this recursion") : KL_OK);
+        if (names_later_item(w, v->relname)) {
+            return kl_planner__decline(s->p, "this recursion");
+        }
     }
     KL_TRY(kl_sql__readable_table(s->b.ctx, &name, &t, s->p->err));
     n.view = t->type == KL_TABLE_VIEW ? t : NULL;
@@ -327,13 +337,17 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
         struct kl_type x = first->shown.type, y = own->shown.type;
         bool meets = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
         meets &= y.id != KL_T_EMBEDDING || compares_nothing;
-        KL_TRY(meets && own->enum_type == NULL && !kl_pg_is_array(y) ? KL_OK : kl_planner__decline(p, "this UNION"));
+        if (!meets || own->enum_type != NULL || kl_pg_is_array(y)) {
+            return kl_planner__decline(p, "this UNION");
+        }
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
         is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
         has_varchar |= y.pg == KL_PG_VARCHAR;
         list[i] = own->expr;
     }
-    KL_TRY(is_alike ? KL_OK : kl_expr__unify(p->eb, list, a->n, "UNION", 0, &type, p->err));
+    if (!is_alike) {
+        KL_TRY(kl_expr__unify(p->eb, list, a->n, "UNION", 0, &type, p->err));
+    }
     type = is_varchar && has_varchar ? kl_pg_type(KL_PG_VARCHAR) : type;
     for (size_t i = 0; !is_alike && i < a->n; i++) {
         a->queries[i]->select.output[c] = first->expr = list[i];
@@ -350,13 +364,21 @@ static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
     const PgQuery__SelectStmt *u = to->s->stmt;
     bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == u && is_union(u);
     struct kl_relation *r = NULL;
-    KL_TRY(a != NULL ? KL_OK : kl_sql__no_room(p->err));
-    KL_TRY(may_recur ? bind_recursion(to->s, w->self, a, &r) : bind_arms(to->s, u, 0, a));
+    if (a == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    if (may_recur) {
+        KL_TRY(bind_recursion(to->s, w->self, a, &r));
+    } else {
+        KL_TRY(bind_arms(to->s, u, 0, a));
+    }
     for (size_t c = 0; c < a->items[0].n_columns && !(may_recur && r->is_recursive); c++) {
         KL_TRY(type_nulls(p, a, c));
         KL_TRY(unify_arms(p, a, c, is_union(u) && u->all));
     }
-    KL_TRY(r == NULL ? kl_planner__new_relation(p, NULL, a->queries[0], &r) : KL_OK);
+    if (r == NULL) {
+        KL_TRY(kl_planner__new_relation(p, NULL, a->queries[0], &r));
+    }
     if (!is_union(u)) {
         r->operation = u->op == PG_QUERY__SET_OPERATION__SETOP_EXCEPT ? KL_SET_EXCEPT : KL_SET_INTERSECT;
         r->is_distinct = !u->all;
@@ -386,7 +408,9 @@ static enum kl_rc add_left_join(
     const struct kl_from_side *to, const struct kl_query_block *optional, struct kl_conditions on) {
     struct kl_planner *p = to->s->p;
     struct kl_relation *r = p->relations[optional->relations[0]->number];
-    KL_TRY(optional->n_relations > 1 ? kl_planner__new_join(p, optional, &r) : KL_OK);
+    if (optional->n_relations > 1) {
+        KL_TRY(kl_planner__new_join(p, optional, &r));
+    }
     r->on = on;
     to->s->has_outer_join = true;
     return kl_query__add(p, to->q, r, true);
@@ -402,19 +426,28 @@ static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinEx
     struct kl_from_side optional = {.s = s, .is_optional = true};
     struct kl_scope_mark start = {s->n_items, s->n_columns};
     struct kl_conditions on = {0};
-    KL_TRY(
-        is_known && j->alias == NULL && j->join_using_alias == NULL ? KL_OK : kl_planner__decline(s->p, "this join"));
-    KL_TRY(is_left || is_right ? kl_planner__new_query(s->p, NULL, &optional.q) : KL_OK);
+    if (!is_known || j->alias != NULL || j->join_using_alias != NULL) {
+        return kl_planner__decline(s->p, "this join");
+    }
+    if (is_left || is_right) {
+        KL_TRY(kl_planner__new_query(s->p, NULL, &optional.q));
+    }
     KL_TRY(bind_item(is_right ? &optional : to, j->larg));
     size_t middle = s->n_columns;
     KL_TRY(bind_item(is_left ? &optional : to, j->rarg));
     if (is_right) {
         kl_relation_set needs;
         KL_TRY(kl_query__needs(s->p, to->q, &needs));
-        KL_TRY(needs & optional.q->provides ? kl_planner__decline(s->p, "LATERAL after RIGHT JOIN") : KL_OK);
+        if (needs & optional.q->provides) {
+            return kl_planner__decline(s->p, "LATERAL after RIGHT JOIN");
+        }
     }
-    KL_TRY(j->is_natural || j->n_using_clause > 0 ? kl_scope__merge_columns(s, j, start.column, middle, &on) : KL_OK);
-    KL_TRY(j->quals != NULL ? bind_on(s, j->quals, start, &on) : KL_OK);
+    if (j->is_natural || j->n_using_clause > 0) {
+        KL_TRY(kl_scope__merge_columns(s, j, start.column, middle, &on));
+    }
+    if (j->quals != NULL) {
+        KL_TRY(bind_on(s, j->quals, start, &on));
+    }
     return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
 }
 
@@ -445,8 +478,12 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
     struct kl_scope_with_use *uses = *ret = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with_use, with->n_ctes);
     unsigned n_named[WITH_ITEMS_MAX] = {0};
     struct kl_scope_with *list = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with, with->n_ctes);
-    KL_TRY(with->n_ctes > WITH_ITEMS_MAX ? kl_planner__decline(s->p, "this WITH") : KL_OK);
-    KL_TRY(list != NULL && uses != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (with->n_ctes > WITH_ITEMS_MAX) {
+        return kl_planner__decline(s->p, "this WITH");
+    }
+    if (list == NULL || uses == NULL) {
+        return kl_sql__no_room(s->p->err);
+    }
     if (s->depth == 0) {
         kl_pg__count_with_names(s->stmt, n_named);
     }
@@ -456,7 +493,9 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
         for (size_t k = 0; k < i; k++) {
             is_plain &= !kl_pg__same_name(list[k].item->ctename, item->ctename);
         }
-        KL_TRY(is_plain ? KL_OK : kl_planner__decline(s->p, "this WITH"));
+        if (!is_plain) {
+            return kl_planner__decline(s->p, "this WITH");
+        }
         list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .use = &uses[i]};
         uses[i].n_named = n_named[i];
         list[i].recursive = with->recursive ? with : NULL;
@@ -473,7 +512,9 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
     for (size_t i = 0; i < sel->n_aggs; i++) {
         kl_relation_set reads = kl_sql__reads(p, sel->aggs[i].arg) | kl_sql__reads(p, sel->aggs[i].second) |
                                 kl_sql__reads(p, sel->aggs[i].filter);
-        KL_TRY(reads != 0 && !(reads & s->own) ? kl_planner__decline(p, "an aggregate of an outer query") : KL_OK);
+        if (reads != 0 && !(reads & s->own)) {
+            return kl_planner__decline(p, "an aggregate of an outer query");
+        }
     }
     bool counts_by_row = (kl_sql__reads(p, sel->limit) | kl_sql__reads(p, sel->offset)) & s->own;
     return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
@@ -502,11 +543,15 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     const struct kl_from_side to = {.s = s, .q = s->query};
     PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
     struct kl_list list = {0};
-    KL_TRY(all != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (all == NULL) {
+        return kl_sql__no_room(s->p->err);
+    }
     for (size_t i = 0; i < stmt->n_sort_clause; i++) {
         const PgQuery__Node *key = stmt->sort_clause[i]->sort_by->node;
         bool is_name = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;
-        KL_TRY(is_name || kl_pg__is_integer(key) ? KL_OK : kl_planner__decline(s->p, "this ORDER BY"));
+        if (!is_name && !kl_pg__is_integer(key)) {
+            return kl_planner__decline(s->p, "this ORDER BY");
+        }
     }
     if (stmt->larg != NULL) {
         KL_TRY(bind_set_operation(&to));
@@ -532,19 +577,25 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     struct kl_query_block *q = s->query;
     struct kl_scope_with_use *uses = NULL;
     KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
-    KL_TRY(stmt->with_clause != NULL ? add_withs(s, &uses) : KL_OK);
+    if (stmt->with_clause != NULL) {
+        KL_TRY(add_withs(s, &uses));
+    }
     if (stmt->larg != NULL || stmt->n_values_lists > 0) {
         KL_TRY(bind_as_relation(s));
         stmt = s->stmt;
     }
     KL_TRY(kl_sql__check_select(stmt, p->err));
-    KL_TRY(stmt->n_target_list == 0 && s->depth == 0 ? kl_planner__decline(p, "SELECT without columns") : KL_OK);
+    if (stmt->n_target_list == 0 && s->depth == 0) {
+        return kl_planner__decline(p, "SELECT without columns");
+    }
     for (size_t i = 0; i < stmt->n_from_clause; i++) {
         KL_TRY(bind_item(&(struct kl_from_side){.s = s, .q = q}, stmt->from_clause[i]));
     }
     s->own = q->provides;
     s->b.where = stmt->where_clause;
-    KL_TRY(stmt->where_clause != NULL ? p->bind_where(s, stmt->where_clause) : KL_OK);
+    if (stmt->where_clause != NULL) {
+        KL_TRY(p->bind_where(s, stmt->where_clause));
+    }
     KL_TRY(kl_from__add_set_call(s));
     struct kl_select inherited = q->select; /* holds the ORDER BY of a flattened derived table, if there is one */
     q->select = (struct kl_select){0};

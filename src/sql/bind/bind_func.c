@@ -37,7 +37,10 @@ enum kl_rc kl_sql__bind_coalesce(
     struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
     int at = kl_sql__at(b, c->location);
-    KL_TRY(args != NULL ? kl_sql__bind_expr(b, c->args[0], &args[0], err) : kl_sql__no_room(err));
+    if (args == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(kl_sql__bind_expr(b, c->args[0], &args[0], err));
     if (c->n_args == 2 && kl_expr__is_array(args[0]) && is_empty_array(c->args[1])) {
         struct kl_type array = args[0]->type;
         KL_TRY(kl_expr_cast(&b->eb, args[0], KL_TYPE(TEXT), at, &args[0], err));
@@ -65,7 +68,9 @@ static enum kl_rc object_of(
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr_const(&b->eb, kl_val_text(columns[i].shown.name), &args[2 * i], err));
         args[2 * i + 1] = columns[i].expr;
-        KL_TRY(kl_expr__is_array(columns[i].expr) ? array_as_json(b, &args[2 * i + 1], err) : KL_OK);
+        if (kl_expr__is_array(columns[i].expr)) {
+            KL_TRY(array_as_json(b, &args[2 * i + 1], err));
+        }
     }
     return kl_expr_call(&b->eb, KL_S("json_build_object"), args, 2 * n, 0, ret, err);
 }
@@ -126,10 +131,11 @@ uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
             continue;
         }
         uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
-        uses |= f->flags & KL_FUNC_VOLATILE    ? KL_USES_CHANCE
-                : !(f->flags & KL_FUNC_STABLE) ? 0
-                : f->flags & KL_FUNC_SESSION   ? KL_USES_SESSION
-                                               : KL_USES_CLOCK;
+        if (f->flags & KL_FUNC_VOLATILE) {
+            uses |= KL_USES_CHANCE;
+        } else if (f->flags & KL_FUNC_STABLE) {
+            uses |= f->flags & KL_FUNC_SESSION ? KL_USES_SESSION : KL_USES_CLOCK;
+        }
     }
     return uses;
 }
@@ -219,9 +225,12 @@ static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl
         {"lag", KL_T_NULL}, {"lead", KL_T_NULL}, {"first_value", KL_T_NULL}, {"last_value", KL_T_NULL},
         {"nth_value", KL_T_NULL}, {"any_value", KL_T_NULL}, {"bit_and", KL_T_NULL}, {"bit_or", KL_T_NULL},
         {"bit_xor", KL_T_NULL}, {"mode", KL_T_NULL}, {"percentile_disc", KL_T_NULL}};
-    const PgQuery__Node *first = f->agg_within_group && f->n_agg_order > 0 ? f->agg_order[0]->sort_by->node
-                                 : f->n_args > 0                           ? f->args[0]
-                                                                           : NULL;
+    const PgQuery__Node *first = NULL;
+    if (f->agg_within_group && f->n_agg_order > 0) {
+        first = f->agg_order[0]->sort_by->node;
+    } else if (f->n_args > 0) {
+        first = f->args[0];
+    }
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (!kl_slice_eq_str(name, known[i].name)) {
             continue;
@@ -298,8 +307,11 @@ enum kl_rc kl_sql__bind_call(
         return kl_sql__no_room(err);
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY((takes_json(name, i) && !b->column_type ? kl_sql__bind_as_json : kl_sql__bind_expr)(
-            b, given[i], &args[i], err));
+        if (takes_json(name, i) && !b->column_type) {
+            KL_TRY(kl_sql__bind_as_json(b, given[i], &args[i], err));
+        } else {
+            KL_TRY(kl_sql__bind_expr(b, given[i], &args[i], err));
+        }
     }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);

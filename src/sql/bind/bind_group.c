@@ -197,7 +197,9 @@ static enum kl_rc finish_windows(
     struct kl_window *windows, const struct kl_stages *s, const struct kl_select *sel, struct kl_err *err) {
     for (size_t i = 0; i < s->n_windows; i++) {
         struct kl_window *w = &windows[i];
-        KL_TRY(is_volatile_window(w) ? not_native(err, "a volatile function in a window") : KL_OK);
+        if (is_volatile_window(w)) {
+            return not_native(err, "a volatile function in a window");
+        }
         w->same_keys = i > 0 && w[-1].n_keys == w->n_keys && kl_sql__same_order(w[-1].keys, w->keys, w->n_keys);
         w->leads_order = w->n_keys <= sel->n_order && kl_sql__same_order(w->keys, sel->order, w->n_keys);
         w->result = (unsigned)(sel->n_aggs + i);
@@ -247,7 +249,9 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     }
     if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* make `*` omit _seq and _deleted */
         struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
-        KL_TRY(in != NULL ? KL_OK : kl_sql__no_room(err));
+        if (in == NULL) {
+            return kl_sql__no_room(err);
+        }
         *in = *b->in;
         in->declared = true;
         b->in = in;
@@ -259,7 +263,9 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
 static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struct kl_stages *s, struct kl_err *err) {
     const PgQuery__SelectStmt *select = b->stages->select;
     for (size_t i = 0; i < sel->n_order; i++) {
-        KL_TRY(kl_expr__is_array(sel->order[i].expr) ? not_native(err, "ORDER BY an array") : KL_OK);
+        if (kl_expr__is_array(sel->order[i].expr)) {
+            return not_native(err, "ORDER BY an array");
+        }
     }
     KL_TRY(bind_keys(b, sel, false, &s->distinct, err));
     b->stages->no_windows = true;
@@ -275,7 +281,9 @@ static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struc
     s->windows = b->stages->windows;
     s->n_windows = b->stages->n_windows;
     s->grouped = s->groups.n_keys > 0 || s->having != NULL || sel->n_aggs > 0;
-    KL_TRY(s->grouped ? check_groups(b, sel, s, err) : KL_OK);
+    if (s->grouped) {
+        KL_TRY(check_groups(b, sel, s, err));
+    }
     KL_TRY(default_order(b, s, sel, err));
     count_grouped_order(b, sel, &s->groups);
     count_grouped_order(b, sel, &s->distinct);
@@ -298,7 +306,9 @@ enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struc
         return KL_OK;
     }
     struct kl_stages *kept = KL_ARENA_NEW(b->eb.arena, struct kl_stages);
-    KL_TRY(kept != NULL ? KL_OK : kl_sql__no_room(err));
+    if (kept == NULL) {
+        return kl_sql__no_room(err);
+    }
     *kept = s;
     sel->stages = kept;
     return KL_OK;

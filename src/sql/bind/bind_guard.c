@@ -13,10 +13,14 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->b.eb.arena, &plain, err));
     KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->b.eb.arena, &tree, &n, err));
     *s->attempts = ATTEMPTS;
-    enum kl_rc rc = n == NULL ? kl_fail(err, KL_E_INVALID_SQL, "a policy has one condition in each pair of brackets")
-                    : kl_sql__has_aggregate(n)
-                        ? kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions")
-                        : kl_sql__policy_condition(s, n, ret, err);
+    enum kl_rc rc;
+    if (n == NULL) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "a policy has one condition in each pair of brackets");
+    } else if (kl_sql__has_aggregate(n)) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions");
+    } else {
+        rc = kl_sql__policy_condition(s, n, ret, err);
+    }
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && s->b.uses & KL_USES_CHANCE) {
         return kl_fail(err, KL_E_UNSUPPORTED, "functions that answer anew with every call are not allowed in a policy");
@@ -42,12 +46,16 @@ static enum kl_rc add_up(struct kl_guard *g, struct kl_expr_builder *eb, struct 
     struct kl_expr *any[KL_POLICIES_MAX + 1], *all[KL_POLICIES_MAX + 2], *test;
     int16_t *cols = KL_ARENA_ARRAY(eb->arena, int16_t, g->table->n_cols);
     size_t n_any = 0, n_all = 1;
-    KL_TRY(cols != NULL ? KL_OK : kl_sql__no_room(err));
+    if (cols == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (size_t i = 0; i < g->n_parts; i++) {
         *(g->parts[i].restrictive ? &all[n_all++] : &any[n_any++]) = (struct kl_expr *)g->parts[i].test;
         note_columns(g->parts[i].test, cols, &g->n_cols);
     }
-    KL_TRY(n_any == 0 ? kl_expr_const(eb, kl_val_bool(false), &any[n_any++], err) : KL_OK);
+    if (n_any == 0) {
+        KL_TRY(kl_expr_const(eb, kl_val_bool(false), &any[n_any++], err));
+    }
     KL_TRY(kl_sql__join_conditions(eb, KL_EXPR_OR, any, n_any, &all[0], err));
     KL_TRY(kl_sql__join_conditions(eb, KL_EXPR_AND, all, n_all, &test, err));
     g->test = test;
@@ -72,7 +80,10 @@ enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan
     }
     struct kl_guard *g = KL_ARENA_NEW(&plan->arena, struct kl_guard);
     struct kl_guard_part *parts = KL_ARENA_ARRAY(&plan->arena, struct kl_guard_part, t->n_policies + 1);
-    KL_TRY(g != NULL && parts != NULL ? kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err) : kl_sql__no_room(err));
+    if (g == NULL || parts == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
     *g = (struct kl_guard){.table = t, .command = use.command, .parts = parts, .next = *list};
     if (is_open(t, use.command)) {
         KL_TRY(kl_expr_const(&s.b.eb, kl_val_bool(true), &test, err));
@@ -160,7 +171,9 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
     KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         struct kl_expr *test = NULL;
-        KL_TRY(texts[i][0] != '\0' ? bind_text(&s, texts[i], &test, err) : KL_OK);
+        if (texts[i][0] != '\0') {
+            KL_TRY(bind_text(&s, texts[i], &test, err));
+        }
         KL_TRY(refuse_text_beside_json(plan, test, err));
         *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
     }

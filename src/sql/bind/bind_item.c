@@ -8,7 +8,9 @@
 
 static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *item, PgQuery__Node **names, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(i < item->n_columns && !item->columns[i].is_system ? KL_OK : kl_planner__decline(p, "this alias"));
+        if (i >= item->n_columns || item->columns[i].is_system) {
+            return kl_planner__decline(p, "this alias");
+        }
         item->columns[i].shown.name = kl_pg__slice(kl_pg__string(names[i]));
     }
     return KL_OK;
@@ -17,14 +19,23 @@ static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *ite
 enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *item, const struct kl_from_naming *n) {
     item->name = n->alias != NULL ? n->alias->aliasname : n->name;
     item->table = n->alias != NULL ? NULL : item->table;
-    KL_TRY(n->with != NULL ? rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames) : KL_OK);
-    KL_TRY(n->alias != NULL ? rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames) : KL_OK);
+    if (n->with != NULL) {
+        KL_TRY(rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames));
+    }
+    if (n->alias != NULL) {
+        KL_TRY(rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames));
+    }
     return kl_scope__add(s, item);
 }
 
 static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation *r, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
-    const char *name = n->alias != NULL ? n->alias->aliasname : r->table == NULL ? n->name : NULL;
+    const char *name = NULL;
+    if (n->alias != NULL) {
+        name = n->alias->aliasname;
+    } else if (r->table == NULL) {
+        name = n->name;
+    }
     KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(name), &r->name, p->err));
     return kl_query__add(p, to->q, r, false);
 }
@@ -49,10 +60,15 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
     struct kl_relation *r;
     bool is_read = (kl_table_is_stored(t) || t->type == KL_TABLE_STREAM) && t->id < KL_ROWS_TABLE_BASE;
-    KL_TRY(is_read ? KL_OK : kl_planner__decline(p, "a join with this kind of table"));
+    if (!is_read) {
+        return kl_planner__decline(p, "a join with this kind of table");
+    }
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
-    KL_TRY(item.columns != NULL ? bind_guard(p, r) : kl_sql__no_room(p->err));
+    if (item.columns == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(bind_guard(p, r));
     for (size_t i = 0; i < item.n_columns; i++) {
         struct kl_scope_column *c = &item.columns[i];
         c->is_system = i >= t->n_cols;
@@ -72,13 +88,17 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
     const struct kl_select *sel = &inner->query->select;
     const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
     item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
-    KL_TRY(item->columns != NULL ? KL_OK : kl_sql__no_room(inner->p->err));
+    if (item->columns == NULL) {
+        return kl_sql__no_room(inner->p->err);
+    }
     for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
         const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
         const PgQuery__ColumnRef *ref;
         const struct kl_scope_column **star = NULL;
         size_t n = 1;
-        KL_TRY(kl_pg__is_star(val, &ref) ? kl_scope__star(inner, ref, &star, &n) : KL_OK);
+        if (kl_pg__is_star(val, &ref)) {
+            KL_TRY(kl_scope__star(inner, ref, &star, &n));
+        }
         for (size_t k = 0; k < n; k++, item->n_columns++) {
             item->columns[item->n_columns] = (struct kl_scope_column){
                 .shown = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
@@ -128,7 +148,10 @@ enum kl_rc kl_from__add_shared(
     struct kl_scope_item item = use->row;
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
-    KL_TRY(item.columns != NULL ? kl_planner__new_relation(p, NULL, use->query, &r) : kl_sql__no_room(p->err));
+    if (item.columns == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_planner__new_relation(p, NULL, use->query, &r));
     memcpy(item.columns, use->row.columns, item.n_columns * sizeof(*item.columns));
     r->shared = use->shared;
     return kl_from__add_query(to, r, &item, n);
@@ -143,11 +166,15 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     struct kl_scope_item item = {.n_columns = l->width + is_numbered};
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
-    KL_TRY(list != NULL && item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (list == NULL || item.columns == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t i = 0; i < l->width; i++) {
         const char *own =
             names != NULL ? names[i > 0 && names[1] != NULL] : kl_arena_printf(&p->scratch, "column%zu", i + 1);
-        KL_TRY(own != NULL ? KL_OK : kl_sql__no_room(p->err));
+        if (own == NULL) {
+            return kl_sql__no_room(p->err);
+        }
         item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
     }
     item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
@@ -162,8 +189,10 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
     struct kl_list list = {0};
     const struct kl_list_function *fn = call != NULL ? kl_sql__list_function(call) : NULL;
-    KL_TRY(
-        fn != NULL ? kl_sql__bind_list_call(to->s, call, &list) : kl_planner__decline(to->s->p, "a function in FROM"));
+    if (fn == NULL) {
+        return kl_planner__decline(to->s->p, "a function in FROM");
+    }
+    KL_TRY(kl_sql__bind_list_call(to->s, call, &list));
     const struct kl_from_naming n = {.name = fn->name, .alias = f->alias};
     const char *name = f->alias != NULL ? f->alias->aliasname : fn->name;
     const char *names[2] = {list.width == 1 ? name : fn->name};
@@ -210,7 +239,9 @@ enum kl_rc kl_from__add_set_call(struct kl_select_scope *s) {
         return KL_OK;
     }
     KL_TRY(kl_sql__bind_list_call(s, call, &list));
-    KL_TRY(list.width == 1 ? KL_OK : kl_planner__decline(s->p, "this call"));
+    if (list.width != 1) {
+        return kl_planner__decline(s->p, "this call");
+    }
     KL_TRY(kl_from__add_list(
         &(struct kl_from_side){.s = s, .q = s->query}, &list, NULL, false, &(struct kl_from_naming){0}));
     s->p->relations[s->p->n_relations - 1]->needs |= others;

@@ -46,7 +46,9 @@ static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *
 static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, struct link *l) {
     bool is_row = kl_sql__is_row(n);
     l->n_left = is_row ? n->row_expr->n_args : 1;
-    KL_TRY(l->n_left > 0 && l->n_left <= KEYS_MAX ? KL_OK : kl_planner__decline(s->p, "this row"));
+    if (l->n_left == 0 || l->n_left > KEYS_MAX) {
+        return kl_planner__decline(s->p, "this row");
+    }
     for (size_t i = 0; i < l->n_left; i++) {
         KL_TRY(kl_sql__bind_expr(&s->b, is_row ? n->row_expr->args[i] : n, &l->left[i], s->p->err));
     }
@@ -62,12 +64,19 @@ static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *
         from->subselect->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
         return kl_planner__decline(s->p, "this subquery");
     }
-    *l = (struct link){.kind = is_any      ? KL_QUERY_ANY
-                               : is_all    ? KL_QUERY_ALL
-                               : is_exists ? KL_QUERY_EXISTS
-                                           : KL_QUERY_VALUE,
+    enum kl_expr_query_kind kind = KL_QUERY_VALUE;
+    if (is_any) {
+        kind = KL_QUERY_ANY;
+    } else if (is_all) {
+        kind = KL_QUERY_ALL;
+    } else if (is_exists) {
+        kind = KL_QUERY_EXISTS;
+    }
+    *l = (struct link){.kind = kind,
         .op = from->n_oper_name > 0 ? kl_pg__slice(kl_pg__string(from->oper_name[from->n_oper_name - 1])) : KL_S("=")};
-    KL_TRY(is_any || is_all ? bind_left(s, from->testexpr, l) : KL_OK);
+    if (is_any || is_all) {
+        KL_TRY(bind_left(s, from->testexpr, l));
+    }
     KL_TRY(kl_sql__bind_nested(s->p, s, from->subselect->select_stmt, &l->query));
     if (is_exists) {
         return strip_for_exists(s->p, l->query);
@@ -134,7 +143,9 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     KL_TRY(kl_planner__new_relation(p, NULL, l.query, &r));
     KL_TRY(kl_query__add(p, &all, r, false));
     KL_TRY(kl_planner__variable(p, r, 0, l.query->select.output[0]->type, true, &element));
-    KL_TRY(kl_pg_is_array(element->type) ? kl_planner__decline(p, "an array of arrays") : KL_OK);
+    if (kl_pg_is_array(element->type)) {
+        return kl_planner__decline(p, "an array of arrays");
+    }
     KL_TRY(kl_agg_type(KL_AGG_ARRAY, l.query->select.cols[0].type, &agg.type, p->err));
     KL_TRY(kl_expr_result(p->eb, 0, KL_TYPE(TEXT), true, &result, p->err));
     agg.arg = element;
@@ -171,11 +182,17 @@ static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct
     const struct kl_query_block *inner = l->query;
     struct kl_relation *r = NULL;
     KL_TRY(kl_planner__new_query(p, NULL, ret));
-    KL_TRY(kl_query__is_plain(inner) ? kl_query__merge(p, *ret, inner) : kl_planner__new_relation(p, NULL, inner, &r));
-    KL_TRY(r != NULL ? kl_query__add(p, *ret, r, false) : KL_OK);
+    if (kl_query__is_plain(inner)) {
+        KL_TRY(kl_query__merge(p, *ret, inner));
+    } else {
+        KL_TRY(kl_planner__new_relation(p, NULL, inner, &r));
+        KL_TRY(kl_query__add(p, *ret, r, false));
+    }
     for (size_t i = 0; i < l->n_left; i++) {
         struct kl_expr *value = (struct kl_expr *)inner->select.output[i], *equal;
-        KL_TRY(r != NULL ? kl_planner__variable(p, r, i, value->type, true, &value) : KL_OK);
+        if (r != NULL) {
+            KL_TRY(kl_planner__variable(p, r, i, value->type, true, &value));
+        }
         KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, l->left[i], value, 0, &equal, p->err));
         KL_TRY(kl_conditions__add(p, &(*ret)->where, equal));
     }
@@ -200,7 +217,9 @@ static enum kl_rc add_ties(
     struct kl_planner *p, struct kl_query_block *keys, struct kl_expr **outer, struct kl_semi_join *j) {
     struct kl_relation *r;
     struct kl_stages *distinct = KL_ARENA_NEW(&p->scratch, struct kl_stages);
-    KL_TRY(distinct != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (distinct == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     distinct->distinct = (struct kl_grouping){.keys = keys->select.output, .n_keys = keys->select.n_output};
     keys->select.stages = distinct;
     KL_TRY(kl_planner__new_relation(p, NULL, keys, &r));
@@ -225,7 +244,9 @@ static enum kl_rc turn_round(
     struct kl_query_block *keys;
     kl_relation_set needs;
     size_t n = 0;
-    KL_TRY(j != NULL && output != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (j == NULL || output == NULL || cols == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     KL_TRY(kl_planner__new_query(p, exists, &keys));
     keys->where.n = 0;
     for (size_t i = 0; i < exists->where.n; i++) {
@@ -283,7 +304,9 @@ static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLi
     KL_TRY(take_apart(s, from, &l));
     if (can_join(&l)) {
         struct kl_query_block *exists = l.query;
-        KL_TRY(l.kind == KL_QUERY_ANY ? tie_to_left(p, &l, &exists) : KL_OK);
+        if (l.kind == KL_QUERY_ANY) {
+            KL_TRY(tie_to_left(p, &l, &exists));
+        }
         const struct kl_relation *r = exists->relations[0];
         if (exists->n_relations == 1 && r->table != NULL && exists->left == 0 &&
             kl_sql__reach(p, r, exists->where, exists->provides) == KL_REACH_ONE) {
@@ -328,7 +351,9 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
     /* If the query restarts on DuckDB, the sequence would advance a second time. */
-    KL_TRY(p->uses & KL_USES_SEQUENCE ? kl_planner__decline(p, "a sequence in a join or subquery") : KL_OK);
+    if (p->uses & KL_USES_SEQUENCE) {
+        return kl_planner__decline(p, "a sequence in a join or subquery");
+    }
     bool has_table = false;
     for (unsigned i = 0; i < p->n_relations; i++) {
         has_table |= p->relations[i]->table != NULL;

@@ -37,17 +37,24 @@ static enum kl_rc bind_column(
 static enum kl_rc bind_cells(
     struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
     struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
-    KL_TRY(cells != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (cells == NULL) {
+        return kl_sql__no_room(s->p->err);
+    }
     KL_TRY(new_list(s->p, n * KL_MAX(width, (size_t)1), KL_MAX(width, (size_t)1), ret));
     for (size_t c = 0; c < ret->width; c++) {
         for (size_t r = 0; r < n; r++) {
-            KL_TRY(width == 0 || items[r]->list->n_items == width ? KL_OK : kl_planner__decline(s->p, "this VALUES"));
+            if (width != 0 && items[r]->list->n_items != width) {
+                return kl_planner__decline(s->p, "this VALUES");
+            }
             const PgQuery__Node *cell = width > 0 ? items[r]->list->items[c] : items[r];
             const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
-            KL_TRY(kl_sql__enum_of(&enums, cell) ? kl_planner__decline(s->p, "an enum in VALUES") : KL_OK);
+            if (kl_sql__enum_of(&enums, cell) != NULL) {
+                return kl_planner__decline(s->p, "an enum in VALUES");
+            }
             KL_TRY(kl_sql__bind_expr(&s->b, cell, &cells[r], s->p->err));
-            bool is_array = kl_pg_is_array(cells[r]->type);
-            KL_TRY(is_array ? kl_planner__decline(s->p, "an array in VALUES") : KL_OK);
+            if (kl_pg_is_array(cells[r]->type)) {
+                return kl_planner__decline(s->p, "an array in VALUES");
+            }
         }
         KL_TRY(bind_column(s, cells, n, c, ret));
     }
@@ -75,7 +82,9 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, 
     KL_TRY(kl_sql__bind_type(&s->b, &element, &l->types[i], s->p->err));
     KL_TRY(kl_sql__bind_expr(&s->b, cast->arg, &text, s->p->err));
     bool is_key = kl_type_ops(l->types[i].id)->is_key && !kl_pg_is_reg(l->types[i]);
-    KL_TRY(kl_expr__is_unknown(text) && is_key ? KL_OK : kl_planner__decline(s->p, "this array"));
+    if (!kl_expr__is_unknown(text) || !is_key) {
+        return kl_planner__decline(s->p, "this array");
+    }
     l->query->select.output[i] = text;
     return KL_OK;
 }
@@ -84,7 +93,10 @@ static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall
     if (f->n_args == 1 && f->args[0]->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
         return bind_cells(s, f->args[0]->a_array_expr->elements, f->args[0]->a_array_expr->n_elements, 0, ret);
     }
-    KL_TRY(f->n_args <= ARRAYS_MAX ? new_list(s->p, f->n_args, f->n_args, ret) : kl_planner__decline(s->p, "unnest"));
+    if (f->n_args > ARRAYS_MAX) {
+        return kl_planner__decline(s->p, "unnest");
+    }
+    KL_TRY(new_list(s->p, f->n_args, f->n_args, ret));
     ret->kind = KL_LIST_ARRAYS;
     for (size_t i = 0; i < f->n_args; i++) {
         KL_TRY(bind_array(s, f->args[i], i, ret));
@@ -96,24 +108,38 @@ static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall
 static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
     struct kl_planner *p = s->p;
     struct kl_expr *args[3], *at, *step;
-    KL_TRY(f->n_args == 2 || f->n_args == 3 ? new_list(p, 3, 1, ret) : kl_planner__decline(p, "this series"));
+    if (f->n_args != 2 && f->n_args != 3) {
+        return kl_planner__decline(p, "this series");
+    }
+    KL_TRY(new_list(p, 3, 1, ret));
     KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, 1), &args[2], p->err));
     bool is_narrow = s->b.narrow, are_integers = true;
     for (size_t i = 0; i < 3; i++) {
-        KL_TRY(i < f->n_args ? kl_sql__bind_expr(&s->b, f->args[i], &args[i], p->err) : KL_OK);
-        KL_TRY(kl_expr_volatile(args[i]) ? kl_planner__decline(p, "this series") : KL_OK);
-        KL_TRY(args[i]->type.id == KL_T_DATE ? kl_expr_cast(p->eb, args[i], KL_TYPE(TIMESTAMP), 0, &args[i], p->err)
-                                             : KL_OK);
+        if (i < f->n_args) {
+            KL_TRY(kl_sql__bind_expr(&s->b, f->args[i], &args[i], p->err));
+        }
+        if (kl_expr_volatile(args[i])) {
+            return kl_planner__decline(p, "this series");
+        }
+        if (args[i]->type.id == KL_T_DATE) {
+            KL_TRY(kl_expr_cast(p->eb, args[i], KL_TYPE(TIMESTAMP), 0, &args[i], p->err));
+        }
         are_integers &= kl_type_is_integer(args[i]->type.id);
         is_narrow &= args[i]->type.id != KL_T_BIGINT;
     }
     struct kl_type first = kl_expr__first_type(args, 2);
-    struct kl_type type = {.id = !are_integers ? first.id : is_narrow ? KL_T_INT : KL_T_BIGINT};
+    struct kl_type type = {.id = first.id};
+    if (are_integers) {
+        type.id = is_narrow ? KL_T_INT : KL_T_BIGINT;
+    }
     for (size_t i = 0; i < 3; i++) {
         struct kl_type to = i < 2 || are_integers ? type : KL_TYPE(INTERVAL);
         bool fits = are_integers || ((type.id == KL_T_TIMESTAMP || type.id == KL_T_DATETIME) &&
                                         (args[i]->type.id == to.id || kl_expr__is_unknown(args[i])));
-        KL_TRY(fits ? kl_expr__coerce(p->eb, args[i], to, 0, &args[i], p->err) : kl_planner__decline(p, "this series"));
+        if (!fits) {
+            return kl_planner__decline(p, "this series");
+        }
+        KL_TRY(kl_expr__coerce(p->eb, args[i], to, 0, &args[i], p->err));
         ret->query->select.output[i] = args[i];
     }
     ret->kind = KL_LIST_SERIES;
@@ -130,12 +156,17 @@ static enum kl_rc bind_json(
     struct kl_planner *p = s->p;
     size_t width = fn->columns[1] != NULL ? 2 : 1;
     struct kl_expr *json;
-    KL_TRY(f->n_args == 1 ? new_list(p, 1, width, ret) : kl_planner__decline(p, "this call"));
+    if (f->n_args != 1) {
+        return kl_planner__decline(p, "this call");
+    }
+    KL_TRY(new_list(p, 1, width, ret));
     KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
     /* If the type of an uncast parameter is being inferred, fall back to DuckDB, whose printer reports it to the
      * client. */
     bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
-    KL_TRY(fits && !kl_expr_volatile(json) ? KL_OK : kl_planner__decline(p, "this call"));
+    if (!fits || kl_expr_volatile(json)) {
+        return kl_planner__decline(p, "this call");
+    }
     KL_TRY(kl_expr__coerce(p->eb, json, KL_TYPE(JSON), 0, &json, p->err));
     ret->query->select.output[0] = json;
     ret->kind = fn->kind;
@@ -175,7 +206,11 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n) {
 enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret) {
     const struct kl_list_function *fn = kl_sql__list_function(call);
     s->p->uses |= KL_USES_SETS;
-    return fn->kind == KL_LIST_ARRAYS   ? bind_unnest(s, call->func_call, ret)
-           : fn->kind == KL_LIST_SERIES ? bind_series(s, call->func_call, ret)
-                                        : bind_json(s, call->func_call, fn, ret);
+    if (fn->kind == KL_LIST_ARRAYS) {
+        return bind_unnest(s, call->func_call, ret);
+    }
+    if (fn->kind == KL_LIST_SERIES) {
+        return bind_series(s, call->func_call, ret);
+    }
+    return bind_json(s, call->func_call, fn, ret);
 }

@@ -213,7 +213,9 @@ enum kl_rc kl_sql__readable_table(
         return KL_OK;
     }
     *ret = find_pg_relation(ctx, name);
-    KL_TRY(*ret ? KL_OK : kl_sql__find_table(ctx, name, ret, err));
+    if (!*ret) {
+        KL_TRY(kl_sql__find_table(ctx, name, ret, err));
+    }
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
         return KL_OK; /* the table is private to the statement, or its policies control access per row */
     }
@@ -238,9 +240,10 @@ int kl_sql__column(const struct kl_table *t, struct kl_slice name) {
     if (t->type == KL_TABLE_SYSTEM) {
         return KL_COL_NONE;
     }
-    return kl_slice_eq_str(folded, "_seq")       ? KL_COL_SEQ
-           : kl_slice_eq_str(folded, "_deleted") ? KL_COL_DELETED
-                                                 : KL_COL_NONE;
+    if (kl_slice_eq_str(folded, "_seq")) {
+        return KL_COL_SEQ;
+    }
+    return kl_slice_eq_str(folded, "_deleted") ? KL_COL_DELETED : KL_COL_NONE;
 }
 
 struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {

@@ -43,7 +43,9 @@ enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, cons
         KL_TRY(kl_sql__bind_rows(
             b, bind, l, negate ? KL_S("<>") : KL_S("="), items[i]->row_expr, location, &each[i], err));
     }
-    return n == 1
-               ? (*ret = each[0], KL_OK)
-               : kl_expr_logic(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, kl_sql__at(b, location), ret, err);
+    if (n == 1) {
+        *ret = each[0];
+        return KL_OK;
+    }
+    return kl_expr_logic(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, kl_sql__at(b, location), ret, err);
 }

@@ -161,7 +161,11 @@ enum kl_rc kl_sql__bind_outputs(
         struct kl_expr *e;
         int index = KL_COL_NONE;
         if (kl_pg__is_star(target->val, &ref)) {
-            KL_TRY((b->scope ? add_scope_star : add_star)(b, o, ref, err));
+            if (b->scope) {
+                KL_TRY(add_scope_star(b, o, ref, err));
+            } else {
+                KL_TRY(add_star(b, o, ref, err));
+            }
             continue;
         }
         KL_TRY(kl_sql__bind_expr(b, target->val, &e, err));
@@ -305,7 +309,11 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     const PgQuery__RangeVar *v = s->from_clause[0]->range_var;
     struct kl_rel_name name = kl_sql__rel_name(b, v);
     struct kl_table *t;
-    KL_TRY(b->internal ? kl_sql__find_table(b->ctx, &name, &t, err) : kl_sql__readable_table(b->ctx, &name, &t, err));
+    if (b->internal) {
+        KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
+    } else {
+        KL_TRY(kl_sql__readable_table(b->ctx, &name, &t, err));
+    }
     if (t->type == KL_TABLE_VIEW) {
         return not_native(err, "a view");
     }
@@ -335,14 +343,6 @@ static void meet_columns(struct kl_binder *b, const PgQuery__Node *n) {
     }
 }
 
-/* Slots are numbered as they are met: those of the condition first, then those that rows are ordered
- * by, so that a scan can leave the others for the rows that matter. */
-static void meet_order(struct kl_binder *b, const PgQuery__SelectStmt *s) {
-    for (size_t i = 0; b->table && i < s->n_sort_clause; i++) {
-        meet_columns(b, s->sort_clause[i]->sort_by->node);
-    }
-}
-
 enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     if (!b->table) {
         return KL_OK;
@@ -367,7 +367,9 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
     };
     if (!b->tombstones) { /* key and index entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
-        KL_TRY(sel->stages == NULL ? kl_sql__choose_nearest(&in, NULL, &b->plan->access, err) : KL_OK);
+        if (sel->stages == NULL) {
+            KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
+        }
     }
     sel->n_order_asked = sel->n_order;
     sel->n_presorted = b->plan->access.n_ordered;
@@ -390,7 +392,9 @@ enum kl_rc kl_sql__bind_results(
     sel->output = o.exprs;
     sel->cols = o.cols;
     sel->n_output = o.n;
-    KL_TRY(s->n_sort_clause > 0 ? bind_order(b, s, &o, sel, err) : KL_OK);
+    if (s->n_sort_clause > 0) {
+        KL_TRY(bind_order(b, s, &o, sel, err));
+    }
     KL_TRY(kl_sql__bind_stages(b, sel, err));
     if (sel->n_order == 0 && kl_sql__keeps_rows(sel) && (!b->in->unordered || s->limit_count || s->limit_offset)) {
         KL_TRY(key_order(b, sel, err));
@@ -409,9 +413,15 @@ static enum kl_rc bind_body(
         sel->filter = filter;
     }
     sel->n_filter_slots = b->n_slots;
-    meet_order(b, s);
+    /* Slots are numbered in order of first reference. The filter's columns come first and the sort columns next, so
+     * that a scan can read the remaining columns only for the rows that it returns. */
+    for (size_t i = 0; b->table && i < s->n_sort_clause; i++) {
+        meet_columns(b, s->sort_clause[i]->sort_by->node);
+    }
     KL_TRY(kl_sql__bind_results(b, s, sel, err));
-    KL_TRY(b->table ? kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, &b->plan->guard, err) : KL_OK);
+    if (b->table) {
+        KL_TRY(kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, &b->plan->guard, err));
+    }
     return kl_sql__choose_select_access(b, sel, err);
 }
 

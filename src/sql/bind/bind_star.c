@@ -80,7 +80,10 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
     if (s->n_values_lists > 0) {
         for (size_t i = 0; i < s->values_lists[0]->list->n_items; i++) {
             const char *name = kl_arena_printf(b->eb.arena, "column%zu", i + 1);
-            KL_TRY(name ? add_column(b, out, rel, name, err) : kl_sql__no_room(err));
+            if (!name) {
+                return kl_sql__no_room(err);
+            }
+            KL_TRY(add_column(b, out, rel, name, err));
         }
         return KL_OK;
     }
@@ -98,7 +101,10 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
         struct kl_slice name =
             t->name && t->name[0] ? kl_slice_str(t->name) : kl_slice_str(kl_sql__output_name(t->val));
         const char *own = kl_arena_printf(b->eb.arena, "%.*s", KL_FMT(name));
-        KL_TRY(own ? add_column(b, out, rel, own, err) : kl_sql__no_room(err));
+        if (!own) {
+            return kl_sql__no_room(err);
+        }
+        KL_TRY(add_column(b, out, rel, own, err));
     }
     return KL_OK;
 }

@@ -88,10 +88,11 @@ enum kl_rc kl_sql__check_filter(
     struct kl_expr *e;
     uint8_t uses;
     KL_TRY(bind_text(t, expr, arena, &e, &uses, err));
-    return uses & KL_USES_SESSION
-               ? kl_fail(err, KL_E_UNSUPPORTED,
-                     "the condition of a source knows rows, not who writes them: leave out CURRENT_USER and the like")
-               : KL_OK;
+    if (uses & KL_USES_SESSION) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the condition of a source knows rows, not who writes them: leave out CURRENT_USER and the like");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err) {

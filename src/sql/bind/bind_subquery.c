@@ -123,8 +123,9 @@ static enum kl_rc bind_column(
             const PgQuery__Alias *alias = owner->later[i]->alias;
             struct kl_table *t;
             KL_TRY(find_table(owner, owner->later[i], &t, err));
-            KL_TRY(names_table(s->b.ctx, t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref) ? KL_E_DECLINED
-                                                                                                        : KL_OK);
+            if (names_table(s->b.ctx, t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref)) {
+                return KL_E_DECLINED;
+            }
         }
     }
     owner = owner != NULL ? owner : s; /* if no scope has the column, bind in the innermost one to report the error */
@@ -157,7 +158,9 @@ static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_e
 /* Adds the tables and ON conditions of a FROM item to p. Only tables and inner joins are accepted. */
 static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_err *err) {
     if (n->node_case == PG_QUERY__NODE__NODE_RANGE_VAR) {
-        KL_TRY(p->n_tables == TABLES_MAX ? refuse(err, "joining more than 4 tables") : KL_OK);
+        if (p->n_tables == TABLES_MAX) {
+            return refuse(err, "joining more than 4 tables");
+        }
         p->tables[p->n_tables++] = n->range_var;
         return KL_OK;
     }
@@ -194,12 +197,17 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
         return kl_fail(err, KL_E_INVALID_SQL, "subquery must return only one column");
     }
     p->value = exists ? NULL : s->target_list[0]->res_target->val;
-    p->kind = !value                    ? KL_SUBQUERY_EXISTS
-              : is_count_star(p->value) ? KL_SUBQUERY_COUNT
-              : one                     ? KL_SUBQUERY_FIRST
-                                        : KL_SUBQUERY_VALUE;
+    if (!value) {
+        p->kind = KL_SUBQUERY_EXISTS;
+    } else if (is_count_star(p->value)) {
+        p->kind = KL_SUBQUERY_COUNT;
+    } else {
+        p->kind = one ? KL_SUBQUERY_FIRST : KL_SUBQUERY_VALUE;
+    }
     for (size_t i = 0; p->kind != KL_SUBQUERY_COUNT && i < s->n_target_list; i++) {
-        KL_TRY(kl_sql__has_aggregate(s->target_list[i]->res_target->val) ? refuse(err, "this aggregate") : KL_OK);
+        if (kl_sql__has_aggregate(s->target_list[i]->res_target->val)) {
+            return refuse(err, "this aggregate");
+        }
     }
     for (size_t i = 0; i < s->n_from_clause; i++) {
         KL_TRY(add_from(p, s->from_clause[i], err));
@@ -292,9 +300,12 @@ static enum kl_rc fill_subquery(
 static enum kl_rc add_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **ret, struct kl_err *err) {
     struct kl_plan *plan = s->b.plan;
-    struct kl_type type = q->value != NULL               ? q->value->type
-                          : q->kind == KL_SUBQUERY_COUNT ? KL_TYPE(BIGINT)
-                                                         : KL_TYPE(BOOLEAN);
+    struct kl_type type = KL_TYPE(BOOLEAN);
+    if (q->value != NULL) {
+        type = q->value->type;
+    } else if (q->kind == KL_SUBQUERY_COUNT) {
+        type = KL_TYPE(BIGINT);
+    }
     if (plan->subqueries == NULL) {
         plan->subqueries = KL_ARENA_ARRAY(&plan->arena, const struct kl_subquery *, KL_SUBQUERIES_MAX);
     }
@@ -373,7 +384,10 @@ static enum kl_rc open_scope(
         .outer = outer,
         .args = KL_ARENA_ARRAY(outer->b.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
-    KL_TRY(s->args != NULL ? find_table(outer, v, &s->b.table, err) : kl_sql__no_room(err));
+    if (s->args == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(find_table(outer, v, &s->b.table, err));
     return kl_sql__scope_slots(&s->b, false, err);
 }
 
@@ -409,7 +423,10 @@ static enum kl_rc bind_from(
     struct kl_expr *list[CONDITIONS_MAX + 1], *value;
     struct kl_policy_scope s;
     size_t n = 0;
-    KL_TRY(q != NULL ? open_scope(&s, outer, p->tables[first], err) : kl_sql__no_room(err));
+    if (q == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(open_scope(&s, outer, p->tables[first], err));
     for (size_t i = 0; i < p->n_tables; i++) {
         if (i != first) {
             inner.tables[inner.n_tables++] = p->tables[i];
@@ -419,11 +436,15 @@ static enum kl_rc bind_from(
     s.n_later = inner.n_tables;
     KL_TRY(place_conditions(&s, p, &inner, list, &n, err));
     s.n_later = 0;
-    KL_TRY(inner.n_tables > 0 ? bind_tables(&s, &inner, &list[n++], err) : KL_OK);
+    if (inner.n_tables > 0) {
+        KL_TRY(bind_tables(&s, &inner, &list[n++], err));
+    }
     q->kind = p->kind;
     if (p->kind == KL_SUBQUERY_VALUE || p->kind == KL_SUBQUERY_FIRST) {
         KL_TRY(kl_sql__bind_expr(&s.b, p->value, &value, err));
-        KL_TRY(kl_expr__is_unknown(value) ? kl_expr__coerce(&s.b.eb, value, KL_TYPE(TEXT), 0, &value, err) : KL_OK);
+        if (kl_expr__is_unknown(value)) {
+            KL_TRY(kl_expr__coerce(&s.b.eb, value, KL_TYPE(TEXT), 0, &value, err));
+        }
         q->value = value;
     }
     KL_TRY(fill_subquery(&s, q, list, n, err));
@@ -469,7 +490,9 @@ static enum kl_rc bind_in_elements(
         return kl_fail(
             err, KL_E_TYPE, "operator does not exist: %s = %s", kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
     }
-    KL_TRY(kl_type_is_integer(type.id) ? kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err) : KL_OK);
+    if (kl_type_is_integer(type.id)) {
+        KL_TRY(kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err));
+    }
     KL_TRY(kl_sql__bind_expr(&s->b, listed_json(c->target), &args[1], err));
     KL_TRY(kl_expr_call(&s->b.eb, KL_S(":in_elements"), args, 2, 0, ret, err));
     return kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
@@ -484,7 +507,9 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
     if (link->n_oper_name > 0) {
         c.op = kl_pg__slice(kl_pg__string(link->oper_name[link->n_oper_name - 1]));
     }
-    KL_TRY(kl_sql__is_row(link->testexpr) ? refuse(err, "comparing several columns at once") : KL_OK);
+    if (kl_sql__is_row(link->testexpr)) {
+        return refuse(err, "comparing several columns at once");
+    }
     KL_TRY(take_apart(link, &p, err));
     KL_TRY(kl_sql__bind_expr(&s->b, link->testexpr, &c.left, err));
     c.target = p.value;
@@ -525,9 +550,13 @@ static enum kl_rc bind_link(
     case PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK:
     case PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK:
         KL_TRY(take_apart(link, &p, err));
-        return p.n_tables > 0    ? bind_tables(s, &p, ret, err)
-               : p.value != NULL ? kl_sql__bind_expr(b, p.value, ret, err)
-                                 : kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
+        if (p.n_tables > 0) {
+            return bind_tables(s, &p, ret, err);
+        }
+        if (p.value != NULL) {
+            return kl_sql__bind_expr(b, p.value, ret, err);
+        }
+        return kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
     default:
         return refuse(err, "ARRAY(..)");
     }
@@ -549,7 +578,9 @@ enum kl_rc kl_sql__policy_condition(
     }
     const PgQuery__BoolExpr *e = n->bool_expr;
     struct kl_expr **list = KL_ARENA_ARRAY(s->b.eb.arena, struct kl_expr *, e->n_args);
-    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(err));
+    if (list == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_sql__policy_condition(s, e->args[i], &list[i], err));
     }

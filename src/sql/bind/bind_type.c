@@ -57,7 +57,9 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         *ret = kl_pg_type(pg);
         return KL_OK;
     }
-    KL_TRY(is_wide_decimal(name, ret) ? KL_OK : kl_type_parse(name, ret, err));
+    if (!is_wide_decimal(name, ret)) {
+        KL_TRY(kl_type_parse(name, ret, err));
+    }
     bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
     ret->pg = other && kl_pg_types[pg].ours == ret->id ? pg : KL_PG_DEFAULT;
     return KL_OK;

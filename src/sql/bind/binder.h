@@ -137,7 +137,10 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
 static inline struct kl_type kl_sql__numeric_for(struct kl_type from, struct kl_type otherwise) {
     const struct kl_type whole = {.id = KL_T_DECIMAL, .precision = 19};
     from.pg = KL_PG_DEFAULT;
-    return from.id == KL_T_DECIMAL ? from : kl_type_is_integer(from.id) ? whole : otherwise;
+    if (from.id == KL_T_DECIMAL) {
+        return from;
+    }
+    return kl_type_is_integer(from.id) ? whole : otherwise;
 }
 
 /* Resolves a type name of the parse tree. An enum resolves to TEXT. Array types fail with KL_E_UNSUPPORTED. */
@@ -223,7 +226,10 @@ enum kl_rc kl_sql__bind_results(
 enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err);
 /* Returns the column index at position i of `*`, which lists the declared columns, then _seq and _deleted. */
 static inline int kl_sql__nth_column(const struct kl_table *t, size_t i) {
-    return i < t->n_cols ? (int)i : i == t->n_cols ? KL_COL_SEQ : KL_COL_DELETED;
+    if (i < t->n_cols) {
+        return (int)i;
+    }
+    return i == t->n_cols ? KL_COL_SEQ : KL_COL_DELETED;
 }
 
 /* ---- bind_link.c ---- */

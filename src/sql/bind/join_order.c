@@ -39,9 +39,11 @@ static void add_fact(struct facts *f, const struct kl_expr *column, const struct
     f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->p, column) & f->r->provides;
     if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->r->provides) && f->n < FACTS_MAX) {
         bool is_exact = kl_sql__is_same_order(column->type, value->type);
-        f->list[f->n++] = (struct fact){kl_variable_column(column->index), !is_equal  ? KL_REACH_RANGE
-                                                                           : is_exact ? KL_REACH_ONE
-                                                                                      : KL_REACH_FEW};
+        enum kl_reach reach = KL_REACH_RANGE;
+        if (is_equal) {
+            reach = is_exact ? KL_REACH_ONE : KL_REACH_FEW;
+        }
+        f->list[f->n++] = (struct fact){kl_variable_column(column->index), reach};
     }
 }
 
@@ -98,7 +100,11 @@ static enum kl_reach reach_table(const struct facts *f) {
         for (size_t k = 0; k < e.n; k++) {
             is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
         }
-        best = is_one ? KL_REACH_ONE : e.n > 0 ? KL_MIN(best, KL_MAX(best_fact(f, e.cols[0]), KL_REACH_FEW)) : best;
+        if (is_one) {
+            best = KL_REACH_ONE;
+        } else if (e.n > 0) {
+            best = KL_MIN(best, KL_MAX(best_fact(f, e.cols[0]), KL_REACH_FEW));
+        }
     }
     return best;
 }
@@ -188,7 +194,14 @@ static const struct kl_relation *find_next(
         bool waits = decided == 0 && (kl_query__is_left(q, r) || r->needs & q->provides);
         bool is_joined = reach == KL_REACH_ONE || reach < kl_sql__reach(p, r, q->where, ~(kl_relation_set)0) ||
                          r->needs & q->provides || kl_query__is_left(q, r);
-        size_t group = waits ? 2 : is_joined ? 0 : decided > 0 && reach < KL_REACH_ALL ? 1 : 3;
+        size_t group = 3;
+        if (waits) {
+            group = 2;
+        } else if (is_joined) {
+            group = 0;
+        } else if (decided > 0 && reach < KL_REACH_ALL) {
+            group = 1;
+        }
         size_t rank = (group * 8 + reach) * 8 + 7 - KL_MIN(decided, (size_t)7);
         if (rank < best_rank) {
             best = r;
@@ -210,7 +223,10 @@ static enum kl_rc order_from(
     *ret = (struct kl_join_order){.query = *q, .start = reach, .ends_early = !all_count && has_order(p, q, r)};
     for (size_t i = 0; i < q->n_relations; i++) {
         r = i > 0 ? find_next(p, q, unknown, &reach) : r;
-        KL_TRY(r != NULL ? kl_planner__charge(p, q->n_relations) : KL_E_DECLINED);
+        if (r == NULL) {
+            return KL_E_DECLINED;
+        }
+        KL_TRY(kl_planner__charge(p, q->n_relations));
         double each =
             i == 0 && ret->ends_early ? KL_MIN(rows_by_reach[reach], ROWS_BEFORE_LIMIT) : rows_by_reach[reach];
         size_t filters = count_decided(q, r, unknown);
@@ -289,7 +305,9 @@ enum kl_rc kl_sql__order_joins(
     struct starts s = {.best = ret};
     kl_relation_set needs;
     for (size_t i = 0; i < q->n_relations; i++) {
-        KL_TRY(kl_query__is_left(q, q->relations[i]) ? KL_OK : try_start(p, q, q->relations[i], &s));
+        if (!kl_query__is_left(q, q->relations[i])) {
+            KL_TRY(try_start(p, q, q->relations[i], &s));
+        }
     }
     for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) {
         /* Only outer-joined relations may be left to start with, as in (SELECT 1) a LEFT JOIN b. */
@@ -300,7 +318,9 @@ enum kl_rc kl_sql__order_joins(
     }
     if (s.n == 0) {
         ret[s.n++] = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};
-        KL_TRY(q->n_relations == 0 ? KL_OK : kl_planner__decline(p, "this LATERAL"));
+        if (q->n_relations != 0) {
+            return kl_planner__decline(p, "this LATERAL");
+        }
     }
     KL_TRY(kl_query__needs(p, q, &needs));
     *ret_n = 1;

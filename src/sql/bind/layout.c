@@ -47,7 +47,9 @@ static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variab
     }
     if (v->n == v->cap) {
         const struct kl_expr **list = KL_ARENA_ARRAY(&v->m.p->scratch, const struct kl_expr *, v->cap * 2 + 8);
-        KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(v->m.p->err));
+        if (list == NULL) {
+            return kl_sql__no_room(v->m.p->err);
+        }
         v->list = v->n > 0 ? memcpy(list, v->list, v->n * sizeof(*list)) : list;
         v->cap = v->cap * 2 + 8;
     }
@@ -74,7 +76,9 @@ static enum kl_rc note_conditions(struct variables *v, struct kl_conditions c) {
 
 static enum kl_rc add_provided(struct variables *to, const struct variables *from, kl_relation_set set) {
     for (size_t i = 0; i < from->n; i++) {
-        KL_TRY(kl_variable_is_of(from->list[i]->index, set) ? add_variable(to, from->list[i]) : KL_OK);
+        if (kl_variable_is_of(from->list[i]->index, set)) {
+            KL_TRY(add_variable(to, from->list[i]));
+        }
     }
     return KL_OK;
 }
@@ -84,10 +88,15 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
     struct layout *l = KL_CONTAINER_OF(m, struct layout, m);
     bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
     struct kl_expr *e;
-    KL_TRY(is_own ? KL_OK : add_variable(l->given, variable));
-    unsigned at = (unsigned)place_of(is_own ? &l->row : l->given, variable);
-    KL_ASSERT(!is_own || at < l->row.n);
-    KL_TRY((is_own ? kl_expr_slot : kl_sql__given_value)(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+    if (is_own) {
+        unsigned at = (unsigned)place_of(&l->row, variable);
+        KL_ASSERT(at < l->row.n);
+        KL_TRY(kl_expr_slot(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+    } else {
+        KL_TRY(add_variable(l->given, variable));
+        unsigned at = (unsigned)place_of(l->given, variable);
+        KL_TRY(kl_sql__given_value(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+    }
     *ret = e;
     return KL_OK;
 }
@@ -128,13 +137,21 @@ static enum kl_rc choose_outputs(
     struct kl_planner *p, const struct kl_relation *r, const struct variables *v, struct kl_select *sel) {
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, v->n + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, v->n + 1);
-    KL_TRY(output != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (output == NULL || cols == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t i = 0; i < v->n; i++) {
         size_t column = kl_variable_column(v->list[i]->index);
         bool is_output = !r->is_join && column < sel->n_output;
-        struct kl_expr *marker = NULL;
-        KL_TRY(r->is_join || is_output ? KL_OK : kl_expr_const(p->eb, kl_val_bool(true), &marker, p->err));
-        output[i] = is_output ? sel->output[column] : r->is_join ? v->list[i] : marker;
+        if (is_output) {
+            output[i] = sel->output[column];
+        } else if (r->is_join) {
+            output[i] = v->list[i];
+        } else {
+            struct kl_expr *marker = NULL;
+            KL_TRY(kl_expr_const(p->eb, kl_val_bool(true), &marker, p->err));
+            output[i] = marker;
+        }
         cols[i] = is_output ? sel->cols[column] : (struct kl_sink_col){.name = KL_S(""), .type = output[i]->type};
     }
     sel->output = output;
@@ -148,7 +165,9 @@ static enum kl_rc choose_outputs(
 static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, struct kl_select *inner) {
     const struct kl_select *sel = &l->q->select;
     struct kl_order_key *order = KL_ARENA_ARRAY(&l->m.p->scratch, struct kl_order_key, sel->n_order + 1);
-    KL_TRY(order != NULL ? KL_OK : kl_sql__no_room(l->m.p->err));
+    if (order == NULL) {
+        return kl_sql__no_room(l->m.p->err);
+    }
     if (sel->limit == NULL || sel->offset != NULL || sel->n_aggs > 0 || sel->stages != NULL ||
         sel->limit->flags & KL_EXPR_VOLATILE || l->q->n_relations > 1 || l->on[0].n > 0 || l->q->left != 0) {
         return KL_OK;
@@ -175,13 +194,19 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     struct kl_step *step = &l->steps[i];
     struct variables given = no_variables(p);
     const struct kl_select **made = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
-    KL_TRY(made != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (made == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t k = 0; k <= r->n_more; k++) {
         struct kl_select *sel;
         bool takes_limit =
             r->n_more > 0 && !kl_relation__has_whole_rows(r) && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
-        KL_TRY(takes_limit ? push_limit(l, r, &inner[k]->select) : KL_OK);
-        KL_TRY(r->list == NULL ? choose_outputs(p, r, &l->delivers[i], &inner[k]->select) : KL_OK);
+        if (takes_limit) {
+            KL_TRY(push_limit(l, r, &inner[k]->select));
+        }
+        if (r->list == NULL) {
+            KL_TRY(choose_outputs(p, r, &l->delivers[i], &inner[k]->select));
+        }
         KL_TRY(lay_out(p, inner[k], false, &given, &sel));
         made[k] = sel;
     }
@@ -194,7 +219,9 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     step->is_distinct = r->is_distinct;
     step->n_given = given.n;
     step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, given.n + 1);
-    KL_TRY(step->given != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (step->given == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t k = 0; k < given.n; k++) {
         step->given[k] = given.list[k];
         step->n_carried += kl_variable_is_of(given.list[k]->index, r->provides);
@@ -213,7 +240,9 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
         KL_TRY(kl_planner__new_query(l->m.p, k == 0 ? r->query : r->more[k - 1], &ret[k]));
         struct kl_push to = {r, ret[k], before, i > 0 && may_repeat(l, i, ret[k], before)};
         l->on[i] = all;
-        KL_TRY(r->list == NULL && !r->is_recursive ? kl_sql__push_conditions(l->m.p, &to, &l->on[i]) : KL_OK);
+        if (r->list == NULL && !r->is_recursive) {
+            KL_TRY(kl_sql__push_conditions(l->m.p, &to, &l->on[i]));
+        }
         n_left += l->on[i].n;
     }
     l->on[i] = r->n_more > 0 && n_left > 0 ? all : l->on[i];
@@ -228,7 +257,9 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     struct variables tested = no_variables(p);
     struct kl_query_block *inner[KL_ARMS_MAX];
     bool has_own_queries = r->query != NULL && r->shared == NULL;
-    KL_TRY(has_own_queries ? push_conditions(l, i, before, inner) : KL_OK);
+    if (has_own_queries) {
+        KL_TRY(push_conditions(l, i, before, inner));
+    }
     KL_TRY(note_conditions(&tested, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
@@ -252,7 +283,9 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     struct kl_planner *p = l->m.p;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
     size_t n = 0;
-    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (list == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t i = 0; i < 2 * c.n; i++) {
         const struct kl_expr *e = c.list[i % c.n].expr;
         if (((e->flags & KL_EXPR_QUERY) != 0) == (i >= c.n)) {
@@ -272,7 +305,9 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     const struct variables *v = &l->delivers[i];
     struct kl_step *step = &l->steps[i];
     int16_t *slots = KL_ARENA_ARRAY(p->eb->arena, int16_t, v->n + 1);
-    KL_TRY(slots != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (slots == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     step->table = r->table;
     step->guard = p->guards[r->number];
     step->shared = r->shared;
@@ -310,7 +345,9 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         .guard = step->guard,
         .plan = p->top->plan,
         .arena = p->eb->arena};
-    KL_TRY(path != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (path == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     if (step == sel->steps && !step->left) {
         bool is_aggregate = sel->n_aggs > 0 && sel->stages == NULL;
         while (in.n_order < sel->n_order && !kl_expr_reads_results(sel->order[in.n_order].expr) &&
@@ -342,7 +379,9 @@ static enum kl_rc make_select(
     struct kl_select *sel = KL_ARENA_NEW(p->eb->arena, struct kl_select);
     struct kl_step *steps = KL_ARENA_ARRAY(p->eb->arena, struct kl_step, q->n_relations + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, q->select.n_output + 1);
-    KL_TRY(l != NULL && sel != NULL && steps != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (l == NULL || sel == NULL || steps == NULL || cols == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     *l = (struct layout){
         .m = {.p = p, .variable = to_slot, .is_kept = true}, .order = order, .q = q, .steps = steps, .given = given};
     l->read = l->row = no_variables(p);
@@ -358,7 +397,9 @@ static enum kl_rc make_select(
         KL_TRY(fill_step(l, i));
     }
     KL_TRY(kl_mapping__select(&l->m, sel));
-    KL_TRY(q->n_relations == 0 ? map_conditions(l, q->where, &sel->filter) : KL_OK);
+    if (q->n_relations == 0) {
+        KL_TRY(map_conditions(l, q->where, &sel->filter));
+    }
     sel->cols = sel->n_output > 0 ? memcpy(cols, sel->cols, sel->n_output * sizeof(*cols)) : cols;
     sel->steps = steps;
     sel->n_steps = q->n_relations;
@@ -372,7 +413,9 @@ static enum kl_rc make_select(
 static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     for (size_t i = 0; i < sel->n_steps; i++) {
         struct kl_step *step = (struct kl_step *)&sel->steps[i];
-        KL_TRY(step->table != NULL ? choose_path(p, sel, step) : KL_OK);
+        if (step->table != NULL) {
+            KL_TRY(choose_path(p, sel, step));
+        }
         KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
         sel->n_order_slots = sel->n_filter_slots = step->first + step->n_filter_slots;
     }
@@ -409,7 +452,10 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
     struct kl_select *last = NULL, *sel;
     struct kl_query_block *simple;
     size_t n;
-    KL_TRY(orders != NULL ? kl_planner__new_query(p, q, &simple) : kl_sql__no_room(p->err));
+    if (orders == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_planner__new_query(p, q, &simple));
     KL_TRY(kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
     /* Alternative join orders are dropped once the plan has used half of its step limit. */
@@ -417,7 +463,11 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
         KL_TRY(make_select(p, &orders[i], given, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
                        !kl_plan_has_steps(p->top->plan);
-        KL_TRY(is_lone ? make_lone_table(p, sel) : add_steps(p, sel));
+        if (is_lone) {
+            KL_TRY(make_lone_table(p, sel));
+        } else {
+            KL_TRY(add_steps(p, sel));
+        }
         if (last != NULL) {
             last->other = sel;
         }
@@ -441,7 +491,10 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     struct kl_query_block *whole;
     struct kl_relation *r;
     struct kl_laid_out made;
-    KL_TRY(step != NULL ? kl_planner__new_query(p, q, &whole) : kl_sql__no_room(p->err));
+    if (step == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_planner__new_query(p, q, &whole));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
     for (size_t c = 0; c <= q->select.n_output; c++) { /* includes the marker column that is always TRUE */
         struct kl_expr *column;
@@ -461,7 +514,9 @@ enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_bloc
     struct kl_select *sel = NULL;
     KL_TRY(lay_out(p, q, true, &given, &sel));
     KL_TRY(kl_planner__charge(p, 0));
-    KL_TRY(given.n == 0 ? KL_OK : kl_fail(p->err, KL_E_INTERNAL, "a column is read that no step delivers"));
+    if (given.n != 0) {
+        return kl_fail(p->err, KL_E_INTERNAL, "a column is read that no step delivers");
+    }
     p->top->plan->kind = KL_PLAN_SELECT;
     p->top->plan->select = sel;
     return KL_OK;

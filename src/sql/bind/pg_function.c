@@ -63,9 +63,10 @@ size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint
     for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END; kl_sql__scan(&s, &tok)) {
         struct kl_lexer ahead = s;
         bool name = (tok.kind == KL_TOK_WORD || tok.kind == KL_TOK_IDENT) && !is_type;
-        int col = name && !kl_sql__scan_punct(&ahead, '(')
-                      ? kl_table_col(t, tok.kind == KL_TOK_WORD ? tok.text : kl_sql__tok_body(&tok))
-                      : -1;
+        int col = -1;
+        if (name && !kl_sql__scan_punct(&ahead, '(')) {
+            col = kl_table_col(t, tok.kind == KL_TOK_WORD ? tok.text : kl_sql__tok_body(&tok));
+        }
         for (size_t i = 0; i < n && col >= 0; i++) {
             col = ret[i] == col ? -1 : col;
         }

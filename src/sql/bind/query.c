@@ -26,7 +26,10 @@ void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e) {
 
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret) {
     *ret = KL_ARENA_NEW(&p->scratch, struct kl_query_block);
-    KL_TRY(*ret != NULL ? kl_planner__charge(p, 100) : kl_sql__no_room(p->err));
+    if (*ret == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_planner__charge(p, 100));
     if (like != NULL) {
         **ret = *like;
     }
@@ -36,7 +39,9 @@ enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_blo
 enum kl_rc kl_planner__new_relation(
     struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret) {
     struct kl_relation *r = KL_ARENA_NEW(&p->scratch, struct kl_relation);
-    KL_TRY(r != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (r == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     KL_TRY(p->n_relations < KL_RELATIONS_MAX ? KL_OK : kl_planner__decline(p, "so many relations"));
     *r = (struct kl_relation){
         .number = p->n_relations, .table = t, .query = q, .provides = (kl_relation_set)1 << p->n_relations};
@@ -108,7 +113,10 @@ enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to,
         return KL_OK;
     }
     struct kl_condition *list = KL_ARENA_ARRAY(&p->scratch, struct kl_condition, to->n + more.n);
-    KL_TRY(list != NULL ? kl_planner__charge(p, to->n + more.n) : kl_sql__no_room(p->err));
+    if (list == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_planner__charge(p, to->n + more.n));
     for (size_t i = 0; i < to->n + more.n; i++) {
         list[i] = i < to->n ? to->list[i] : more.list[i - to->n];
     }
@@ -159,7 +167,9 @@ bool kl_sql__is_same_order(struct kl_type a, struct kl_type b) {
 static enum kl_rc copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret) {
     struct kl_expr *copy = KL_ARENA_NEW(p->eb->arena, struct kl_expr);
     struct kl_expr **args = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, e->n_args);
-    KL_TRY(copy != NULL && args != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (copy == NULL || args == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     *copy = *e;
     copy->args = memcpy(args, e->args, e->n_args * sizeof(*args));
     *ret = copy;
@@ -180,7 +190,9 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) 
         const struct kl_expr *arg = e->args[i];
         KL_TRY(kl_mapping__expr(m, &arg));
         if (arg != e->args[i]) {
-            KL_TRY(copy == NULL ? copy_node(m->p, e, &copy) : KL_OK);
+            if (copy == NULL) {
+                KL_TRY(copy_node(m->p, e, &copy));
+            }
             copy->args[i] = (struct kl_expr *)arg;
         }
     }
@@ -206,7 +218,9 @@ static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t
 
 static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, size_t n) {
     *list = copy_array(m, *list, n, sizeof(**list));
-    KL_TRY(*list != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    if (*list == NULL) {
+        return kl_sql__no_room(m->p->err);
+    }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &(*list)[i]));
     }
@@ -215,7 +229,9 @@ static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, s
 
 static enum kl_rc map_keys(struct kl_mapping *m, const struct kl_order_key **list, size_t n) {
     struct kl_order_key *keys = copy_array(m, *list, n, sizeof(*keys));
-    KL_TRY(keys != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    if (keys == NULL) {
+        return kl_sql__no_room(m->p->err);
+    }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &keys[i].expr));
     }
@@ -234,7 +250,9 @@ static enum kl_rc map_call(struct kl_mapping *m, struct kl_agg *call) {
 static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stages) {
     struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
     struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));
-    KL_TRY(s != NULL && windows != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    if (s == NULL || windows == NULL) {
+        return kl_sql__no_room(m->p->err);
+    }
     for (size_t i = 0; i < s->n_windows; i++) {
         KL_TRY(map_call(m, &windows[i].call));
         KL_TRY(kl_mapping__expr(m, &windows[i].distance));
@@ -253,11 +271,15 @@ enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     s->order = (struct kl_order_key *)order;
     KL_TRY(map_list(m, &s->output, s->n_output));
     s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
-    KL_TRY(s->aggs != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    if (s->aggs == NULL) {
+        return kl_sql__no_room(m->p->err);
+    }
     for (size_t i = 0; i < s->n_aggs; i++) {
         KL_TRY(map_call(m, &s->aggs[i]));
     }
-    KL_TRY(s->stages != NULL ? map_stages(m, &s->stages) : KL_OK);
+    if (s->stages != NULL) {
+        KL_TRY(map_stages(m, &s->stages));
+    }
     KL_TRY(kl_mapping__expr(m, &s->limit));
     return kl_mapping__expr(m, &s->offset);
 }

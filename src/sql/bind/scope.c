@@ -17,7 +17,9 @@ static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
     const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
     KL_TRY(n <= COLUMNS_MAX ? kl_planner__charge(s->p, n) : kl_planner__decline(s->p, "so many columns"));
-    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (list == NULL) {
+        return kl_sql__no_room(s->p->err);
+    }
     for (size_t i = 0; i < s->n_columns; i++) {
         list[i] = s->columns[i];
     }
@@ -69,7 +71,9 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     *ret = is_right ? r : l;
     if (a.id != b.id) { /* for different integer types, the merged column has the wider one */
         struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
-        KL_TRY(wider != NULL && kl_type_common(a, b, &a) ? KL_OK : kl_sql__no_room(s->p->err));
+        if (wider == NULL || !kl_type_common(a, b, &a)) {
+            return kl_sql__no_room(s->p->err);
+        }
         wider->shown = (struct kl_sink_col){.name = (*ret)->shown.name, .type = a};
         KL_TRY(kl_expr_cast(s->p->eb, (*ret)->expr, a, 0, &wider->expr, s->p->err));
         *ret = wider;
@@ -88,7 +92,9 @@ enum kl_rc kl_scope__merge_columns(
         if (j->is_natural && (n_right == 0 || s->columns[l + i]->is_system)) {
             continue;
         }
-        KL_TRY(n_left == 1 && n_right == 1 ? KL_OK : kl_planner__decline(s->p, "this USING"));
+        if (n_left != 1 || n_right != 1) {
+            return kl_planner__decline(s->p, "this USING");
+        }
         KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &s->columns[at[0]]));
         s->columns[at[1]] = NULL;
     }
@@ -171,9 +177,13 @@ enum kl_rc kl_scope__star(
     const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
     size_t n = item != NULL ? item->n_columns : s->n_columns;
     bool is_wide = s->depth == 0 && !s->b.in->declared && s->stmt->n_distinct_clause + s->stmt->n_group_clause == 0;
-    KL_TRY((ref->n_fields > 1 ? item != NULL : s->n_items > 0) ? KL_OK : kl_planner__decline(s->p, "this *"));
+    if (ref->n_fields > 1 ? item == NULL : s->n_items == 0) {
+        return kl_planner__decline(s->p, "this *");
+    }
     *ret = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
-    KL_TRY(*ret != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (*ret == NULL) {
+        return kl_sql__no_room(s->p->err);
+    }
     *ret_n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];

@@ -294,13 +294,21 @@ static bool call_is_seq(struct pass *p, const struct scope *s, PgQuery__FuncCall
     bool selects = is_one_of(name, selecting) && f->n_args > 0 && f->n_args < 3;
     compare(p, s, f->agg_filter);
     for (size_t i = 0; i < f->n_agg_order; i++) { /* the sort keys of WITHIN GROUP are inputs of the computation */
-        (f->agg_within_group ? compute : compare)(p, s, f->agg_order[i]->sort_by->node);
+        if (f->agg_within_group) {
+            compute(p, s, f->agg_order[i]->sort_by->node);
+        } else {
+            compare(p, s, f->agg_order[i]->sort_by->node);
+        }
     }
     if (f->over != NULL) {
         each_child(p, s, &f->over->base, compare);
     }
     for (size_t i = selects; i < f->n_args; i++) {
-        (kl_slice_eq_str(name, "count") ? compare : compute)(p, s, f->args[i]);
+        if (kl_slice_eq_str(name, "count")) {
+            compare(p, s, f->args[i]);
+        } else {
+            compute(p, s, f->args[i]);
+        }
     }
     return selects && is_seq(p, s, f->args[0]);
 }

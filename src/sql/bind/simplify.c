@@ -185,7 +185,9 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
         struct kl_query_block without = *first;
         kl_relation_set needs;
         remove_relation(&without, i);
-        KL_TRY(keeps_rows(q, later) ? kl_query__needs(p, &without, &needs) : KL_OK);
+        if (keeps_rows(q, later)) {
+            KL_TRY(kl_query__needs(p, &without, &needs));
+        }
         if (keeps_rows(q, later) && !(needs & later->provides)) {
             *first = without;
             has_work = true;
@@ -205,7 +207,9 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(kl_query__add(p, &rest, r, false));
     for (size_t i = 0; i < q->n_relations; i++) {
         const struct kl_relation *later = q->relations[i];
-        KL_TRY(later->provides & first->provides ? KL_OK : kl_query__add(p, &rest, later, kl_query__is_left(q, later)));
+        if (!(later->provides & first->provides)) {
+            KL_TRY(kl_query__add(p, &rest, later, kl_query__is_left(q, later)));
+        }
     }
     *q = rest;
     return KL_OK;
@@ -215,7 +219,9 @@ enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
     /* A live query must retain all of its joins, because a subscription does not notice catalog changes to tables that
      * are not in its plan. */
-    KL_TRY(p->top->ctx->live ? KL_OK : drop_unread_joins(p, q));
+    if (!p->top->ctx->live) {
+        KL_TRY(drop_unread_joins(p, q));
+    }
     KL_TRY(carry_equalities(p, q));
     return limit_first(p, q);
 }
@@ -284,7 +290,9 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     if (q->select.limit != NULL || q->select.offset != NULL || q->is_volatile || kl_query__has_one_row(q)) {
         return KL_OK;
     }
-    KL_TRY(inside != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (inside == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     for (size_t i = 0; i < all.n; i++) {
         const struct kl_condition *one = &all.list[i];
         KL_TRY(as_inside(p, to, one, &inside[i]));
@@ -294,8 +302,11 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     c->n = 0;
     for (size_t i = 0; i < all.n; i++) {
         bool moves = inside[i] != NULL && (repeats || !(all.list[i].reads & to->before));
-        KL_TRY(moves ? kl_conditions__add(p, &to->inner->where, inside[i])
-                     : kl_conditions__append(p, c, (struct kl_conditions){&all.list[i], 1}));
+        if (moves) {
+            KL_TRY(kl_conditions__add(p, &to->inner->where, inside[i]));
+        } else {
+            KL_TRY(kl_conditions__append(p, c, (struct kl_conditions){&all.list[i], 1}));
+        }
     }
     return KL_OK;
 }

@@ -15,7 +15,12 @@ static enum kl_rc too_many(struct kl_err *err) {
 enum { READS_OWN = 1, READS_OUTER = 2 };
 
 static unsigned reads(const struct kl_expr *e, size_t first) {
-    unsigned what = e->flags & KL_EXPR_VOLATILE ? READS_OWN | READS_OUTER : e->flags & KL_EXPR_GIVEN ? READS_OUTER : 0;
+    unsigned what = 0;
+    if (e->flags & KL_EXPR_VOLATILE) {
+        what = READS_OWN | READS_OUTER;
+    } else if (e->flags & KL_EXPR_GIVEN) {
+        what = READS_OUTER;
+    }
     if (e->kind == KL_EXPR_KIND_SLOT) {
         return e->index >= first ? READS_OWN : READS_OUTER;
     }
@@ -73,10 +78,14 @@ static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, st
         KL_ARENA_ARRAY(&plan->arena, struct kl_expr *, n), 0};
     struct kl_expr_builder eb = {.arena = &plan->arena};
     struct kl_expr *fixed;
-    KL_TRY(s.keys != NULL && s.fixed != NULL ? KL_OK : kl_sql__no_room(err));
+    if (s.keys == NULL || s.fixed == NULL) {
+        return kl_sql__no_room(err);
+    }
     sort_condition(&s, step->on);
     fixed = s.fixed[0];
-    KL_TRY(s.n_fixed > 1 ? kl_expr_logic(&eb, KL_EXPR_AND, s.fixed, s.n_fixed, 0, &fixed, err) : KL_OK);
+    if (s.n_fixed > 1) {
+        KL_TRY(kl_expr_logic(&eb, KL_EXPR_AND, s.fixed, s.n_fixed, 0, &fixed, err));
+    }
     step->keys = s.keys;
     step->fixed = fixed;
     return KL_OK;
@@ -114,11 +123,18 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
     if (plan->steps == NULL) {
         plan->steps = KL_ARENA_ARRAY(&plan->arena, const struct kl_step *, KL_PLAN_STEPS_MAX);
     }
-    KL_TRY(plan->steps == NULL ? kl_sql__no_room(err) : plan->n_steps == KL_PLAN_STEPS_MAX ? too_many(err) : KL_OK);
+    if (plan->steps == NULL) {
+        return kl_sql__no_room(err);
+    }
+    if (plan->n_steps == KL_PLAN_STEPS_MAX) {
+        return too_many(err);
+    }
     step->fixed = NULL;
     step->n_keys = 0;
     step->is_tied = false;
-    KL_TRY(step->on != NULL ? sort_conditions(plan, step, err) : KL_OK);
+    if (step->on != NULL) {
+        KL_TRY(sort_conditions(plan, step, err));
+    }
     if (step->table != NULL) {
         KL_TRY(choose_whole(plan, step, err));
         kl_table_ref(step->table);
@@ -157,7 +173,9 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
     if (op < KL_OP_EQ || op > KL_OP_GE) {
         return kl_fail(err, KL_E_UNSUPPORTED, "this operator before ANY or ALL needs the analytical executor");
     }
-    KL_TRY(slots != NULL ? KL_OK : kl_sql__no_room(err));
+    if (slots == NULL) {
+        return kl_sql__no_room(err);
+    }
     q->is_set = in->n_given == 0 && op == (in->kind == KL_QUERY_ANY ? KL_OP_EQ : KL_OP_NE);
     for (size_t i = 0; i < n; i++) {
         kl_expr_cmp_fn *cmp;
@@ -176,13 +194,19 @@ enum kl_rc kl_sql__add_subquery(struct kl_expr_builder *b, struct kl_plan *plan,
     size_t n = in->n_given + in->n_left;
     struct kl_expr_query *q = KL_ARENA_NEW(b->arena, struct kl_expr_query);
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-    KL_TRY(q == NULL || args == NULL ? kl_sql__no_room(err) : KL_OK);
-    KL_TRY(plan->n_queries == KL_PLAN_STEPS_MAX ? too_many(err) : KL_OK);
+    if (q == NULL || args == NULL) {
+        return kl_sql__no_room(err);
+    }
+    if (plan->n_queries == KL_PLAN_STEPS_MAX) {
+        return too_many(err);
+    }
     *q = (struct kl_expr_query){.kind = in->kind, .select = in->select, .n_given = in->n_given, .n_left = in->n_left};
     for (size_t i = 0; i < n; i++) {
         args[i] = i < in->n_given ? in->given[i] : in->left[i - in->n_given];
     }
-    KL_TRY(in->n_left > 0 ? bind_test(b, in, args + in->n_given, q, err) : KL_OK);
+    if (in->n_left > 0) {
+        KL_TRY(bind_test(b, in, args + in->n_given, q, err));
+    }
     struct kl_type type = in->kind == KL_QUERY_VALUE ? in->select->output[0]->type : KL_TYPE(BOOLEAN);
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_QUERY, type, args, n, ret, err));
     struct kl_expr *e = *ret;

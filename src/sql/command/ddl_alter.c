@@ -34,12 +34,14 @@ static enum kl_rc missing_value(
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
         kind == KL_DEFAULT_SEQUENCE || (e && kl_expr_volatile(e))) {
         p->plan->text = KL_S("DEFAULT");
-        return kl_table_is_stored(t) ? KL_OK
-                                     : kl_fail(p->err, KL_E_UNSUPPORTED,
-                                           "ADD COLUMN '%.*s' with a DEFAULT that is another one for each row is not "
-                                           "available for a STREAM table: "
-                                           "existing rows would all share one",
-                                           KL_FMT(c->name));
+        if (kl_table_is_stored(t)) {
+            return KL_OK;
+        }
+        return kl_fail(p->err, KL_E_UNSUPPORTED,
+            "ADD COLUMN '%.*s' with a DEFAULT that is another one for each row is not "
+            "available for a STREAM table: "
+            "existing rows would all share one",
+            KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_room(p->err);
@@ -68,12 +70,17 @@ static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
 
 static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     struct kl_key_columns *key = KL_ARENA_NEW(p->arena, struct kl_key_columns);
-    KL_TRY(key ? need_stored(p, t) : kl_sql__no_room(p->err));
+    if (!key) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(need_stored(p, t));
     KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", key));
     for (size_t i = 0; i < key->n; i++) {
         int col = kl_table_col(t, key->names[i]);
-        KL_TRY(col < 0 ? kl_sql__no_column(t, KL_S(""), key->names[i], key->positions[i], p->err)
-                       : kl_sql__may_index(p, key->names[i], t->cols[col].type, key->positions[i]));
+        if (col < 0) {
+            return kl_sql__no_column(t, KL_S(""), key->names[i], key->positions[i], p->err);
+        }
+        KL_TRY(kl_sql__may_index(p, key->names[i], t->cols[col].type, key->positions[i]));
     }
     a->op = KL_ALTER_ADD_KEY;
     a->key = key->names;
@@ -134,7 +141,12 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
         return kl_sql__unavailable(p->err, "ADD COLUMN ... PRIMARY KEY");
     }
     if (c.unique || c.n_checks > 0 || c.references.n_cols > 0) {
-        const char *what = c.unique ? "UNIQUE" : c.n_checks > 0 ? "CHECK" : "FOREIGN KEY";
+        const char *what = "FOREIGN KEY";
+        if (c.unique) {
+            what = "UNIQUE";
+        } else if (c.n_checks > 0) {
+            what = "CHECK";
+        }
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", what);
         kl_err_hint(p->err, "Add the column, then ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), what);
@@ -152,9 +164,11 @@ static enum kl_rc known_column(struct kl_parser *p, const struct kl_table *t, co
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_name(p, ret));
     KL_TRY(kl_sql__refuse_system_column(p, *ret, verb, at));
-    return kl_table_col(t, *ret) >= 0 ? KL_OK
-                                      : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Column '%.*s' does not exist",
-                                            KL_FMT(kl_slice(ret->ptr, KL_MIN(ret->len, (size_t)64))));
+    if (kl_table_col(t, *ret) >= 0) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Column '%.*s' does not exist",
+        KL_FMT(kl_slice(ret->ptr, KL_MIN(ret->len, (size_t)64))));
 }
 
 /* Parses DROP CONSTRAINT. A UNIQUE constraint is stored as an index, so dropping one becomes a DROP_INDEX plan. Other
@@ -184,10 +198,11 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
         a->op = KL_ALTER_DROP_KEY;
         return need_stored(p, t);
     }
-    return p->plan->if_exists
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of table '%.*s' does not exist",
-                     KL_FMT(kl_slice_head(a->column, 64)), KL_FMT(t->qualified));
+    if (p->plan->if_exists) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of table '%.*s' does not exist",
+        KL_FMT(kl_slice_head(a->column, 64)), KL_FMT(t->qualified));
 }
 
 /* Returns true if [VECTOR] INDEX and a column name are next, as opposed to a column that is itself named "vector" or
@@ -260,11 +275,13 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
         KL_TRY(kl_sql__take_text(p, &name));
         KL_TRY(kl_sql__need_op(p, "="));
         enum kl_rc rc = kl_sql__take_owner_option(p, name, &c);
-        KL_TRY(rc != KL_E_DECLINED ? rc
-                                   : kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                                         "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can "
-                                         "be set, or HISTORY alone",
-                                         KL_FMT(kl_slice_head(name, 60))));
+        if (rc == KL_E_DECLINED) {
+            return kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
+                "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can "
+                "be set, or HISTORY alone",
+                KL_FMT(kl_slice_head(name, 60)));
+        }
+        KL_TRY(rc);
     } while (kl_sql__take_punct(p, ','));
     a->op = KL_ALTER_OWNER;
     a->on_erase = c.options.on_erase;
@@ -296,7 +313,9 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
     }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &level));
-    KL_TRY(properties ? kl_sql__need_punct(p, ')') : KL_OK);
+    if (properties) {
+        KL_TRY(kl_sql__need_punct(p, ')'));
+    }
     KL_TRY(kl_sql__access_level(p, level, at, &a->access));
     if (t->type != KL_TABLE_SHARED) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "ACCESS LEVEL can only be set on SHARED tables");
@@ -325,10 +344,11 @@ static const struct kl_column *column_of(const struct kl_table *t, struct kl_sli
 
 static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a, int at) {
     a->op = KL_ALTER_DROP_NOT_NULL;
-    return column_of(t, a->column)->pk_pos == 0
-               ? KL_OK
-               : kl_fail_at(
-                     p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
+    if (column_of(t, a->column)->pk_pos == 0) {
+        return KL_OK;
+    }
+    return kl_fail_at(
+        p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
 /* Parses the USING expression of a type change. If it is just the column, optionally cast to the new type either
@@ -428,7 +448,7 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
 /* ---- Dispatch on the operation ---- */
 static enum kl_rc refused_operation(struct kl_parser *p) {
     static const struct {
-        const char *words, *what;
+        const char *words, *feature;
     } known[] = {{"owner to", "ALTER TABLE ... OWNER TO"}, {"enable", "ALTER TABLE ... ENABLE"},
         {"disable", "ALTER TABLE ... DISABLE"}, {"inherit", "ALTER TABLE ... INHERIT"},
         {"attach partition", "ALTER TABLE ... ATTACH PARTITION"},
@@ -439,7 +459,7 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
         struct kl_parser look = *p;
         if (kl_sql__take(&look, known[i].words)) {
             bool owner = kl_sql__at_word(p, "owner");
-            return kl_sql__refuse_here(p, known[i].what, owner ? "Tables have no owner: leave it out." : NULL);
+            return kl_sql__refuse_here(p, known[i].feature, owner ? "Tables have no owner: leave it out." : NULL);
         }
     }
     return kl_sql__syntax_error(p);

@@ -146,7 +146,11 @@ enum kl_rc kl_sql__take_type(
     }
     static const char *const small[] = {"smallserial", "serial2", NULL}, *const plain[] = {"serial", "serial4", NULL},
                              *const big[] = {"bigserial", "serial8", NULL};
-    *ret = is_one_of(first, small) ? KL_TYPE(SMALLINT) : is_one_of(first, plain) ? KL_TYPE(INT) : *ret;
+    if (is_one_of(first, small)) {
+        *ret = KL_TYPE(SMALLINT);
+    } else if (is_one_of(first, plain)) {
+        *ret = KL_TYPE(INT);
+    }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
     if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) {
         /* over HTTP, WITH TIME ZONE still yields TIMESTAMP, because clients depend on that */
@@ -242,9 +246,10 @@ static enum kl_rc check_default(
         [KL_DEFAULT_ULID] = "ULID() and CURRENT_USER() need a TEXT column",
         [KL_DEFAULT_CURRENT_USER] = "ULID() and CURRENT_USER() need a TEXT column",
     };
-    return kl_default_fits(kind, type)
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_TYPE, at, "DEFAULT of column '%.*s': %s", KL_FMT(column), needs[kind]);
+    if (kl_default_fits(kind, type)) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_TYPE, at, "DEFAULT of column '%.*s': %s", KL_FMT(column), needs[kind]);
 }
 
 static bool column_ends(const struct kl_parser *p) {
@@ -265,7 +270,9 @@ static enum kl_rc simple_default(
     }
     struct kl_parser cast = *p;
     const struct kl_enum *e = NULL;
-    KL_TRY(*ret_is && kl_sql__take_op(&cast, "::") ? kl_sql__take_enum(&cast, &e) : KL_OK);
+    if (*ret_is && kl_sql__take_op(&cast, "::")) {
+        KL_TRY(kl_sql__take_enum(&cast, &e));
+    }
     if (e) {
         /* a cast to an enum, as in 'USER'::"Role", is skipped because the column's type determines the valid labels */
         *p = cast;
@@ -358,10 +365,6 @@ static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, 
     return kl_sql__constraint_tail(p);
 }
 
-static enum kl_rc refused_constraint(struct kl_parser *p) {
-    return kl_sql__at_word(p, "collate") ? refuse(p, "COLLATE of a column") : kl_sql__syntax_error(p);
-}
-
 /* Consumes one constraint or default of a column into *c. `label` is the name after CONSTRAINT, or empty. */
 static enum kl_rc constraint(
     struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label, struct nulls *nulls) {
@@ -383,8 +386,10 @@ static enum kl_rc constraint(
         nulls->not_null = true;
         KL_TRY(refuse_second_default(p, &c->def));
         enum kl_rc rc = kl_sql__take_identity(p, c->def.type, &c->def.def);
-        return rc == KL_E_DECLINED ? kl_sql__refuse_here(p, "a generated column", "Compute it in a view or the query.")
-                                   : rc;
+        if (rc != KL_E_DECLINED) {
+            return rc;
+        }
+        return kl_sql__refuse_here(p, "a generated column", "Compute it in a view or the query.");
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
             return refuse(p, "UNIQUE NULLS NOT DISTINCT");
@@ -402,8 +407,10 @@ static enum kl_rc constraint(
         kl_sql__advance(p);
         c->references = (struct kl_foreign_key_def){.name = label, .n_cols = 1, .cols = {c->def.name}};
         return kl_sql__take_references(p, &c->references);
+    } else if (kl_sql__at_word(p, "collate")) {
+        return refuse(p, "COLLATE of a column");
     } else {
-        return refused_constraint(p);
+        return kl_sql__syntax_error(p);
     }
     return KL_OK;
 }

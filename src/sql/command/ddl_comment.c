@@ -8,9 +8,10 @@ static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
         KL_TRY(kl_sql__take_string(p, &a->comment));
     }
     KL_TRY(kl_sql__need_end(p));
-    return a->comment.len == 0 || !memchr(a->comment.ptr, 0, a->comment.len)
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
+    if (a->comment.len == 0 || !memchr(a->comment.ptr, 0, a->comment.len)) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
 }
 
 /* Consumes [[database.]namespace.]table.column. Sets *ret_at to the position of the column name. */

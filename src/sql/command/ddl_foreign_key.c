@@ -53,9 +53,10 @@ static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
             break;
         }
     }
-    return never_deferred && r->deferrable
-               ? kl_fail_at(p->err, KL_E_INVALID_SQL, at, "constraint declared INITIALLY DEFERRED must be DEFERRABLE")
-               : KL_OK;
+    if (never_deferred && r->deferrable) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "constraint declared INITIALLY DEFERRED must be DEFERRABLE");
+    }
+    return KL_OK;
 }
 
 /* Requires the privilege to alter the parent table, because a foreign key reveals which values the parent contains and
@@ -71,10 +72,14 @@ enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_de
         name.ns = made->ns; /* the new table hides a table of the same name later in the search path */
     }
     const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
-    KL_TRY(parent && parent->type != KL_TABLE_SYSTEM ? kl_sql__may_alter(p, parent) : KL_OK);
+    if (parent && parent->type != KL_TABLE_SYSTEM) {
+        KL_TRY(kl_sql__may_alter(p, parent));
+    }
     def->parent_ns = name.ns;
     def->parent = name.name;
-    KL_TRY(p->tok.punct == '(' ? take_columns(p, def->parent_cols, &def->n_parent_cols) : KL_OK);
+    if (p->tok.punct == '(') {
+        KL_TRY(take_columns(p, def->parent_cols, &def->n_parent_cols));
+    }
     return take_rules(p, &def->rules);
 }
 
@@ -102,10 +107,11 @@ enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct
     int at = kl_sql__here(p);
     a->op = KL_ALTER_VALIDATE;
     KL_TRY(kl_sql__take_name(p, &a->column));
-    return kl_table_foreign_key(t, a->column) || has_other_constraint(t, a->column)
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of relation \"%s\" does not exist",
-                     KL_FMT(kl_slice_head(a->column, 64)), t->name);
+    if (kl_table_foreign_key(t, a->column) || has_other_constraint(t, a->column)) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of relation \"%s\" does not exist",
+        KL_FMT(kl_slice_head(a->column, 64)), t->name);
 }
 
 /* Consumes a constraint name and looks it up in the tables of its namespace. Sets *ret_deferrable if it is a deferrable
@@ -147,9 +153,12 @@ enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
         c->n++;
     }
     c->deferred = kl_sql__take(p, "deferred");
-    KL_TRY(c->deferred ? KL_OK : kl_sql__need(p, "immediate"));
+    if (!c->deferred) {
+        KL_TRY(kl_sql__need(p, "immediate"));
+    }
     KL_TRY(kl_sql__need_end(p));
-    return c->deferred && immediate
-               ? kl_fail(p->err, KL_E_INVALID_SQL, "constraint \"%s\" is not deferrable", immediate)
-               : KL_OK;
+    if (c->deferred && immediate) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "constraint \"%s\" is not deferrable", immediate);
+    }
+    return KL_OK;
 }

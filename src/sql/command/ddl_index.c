@@ -8,12 +8,13 @@
 #include "text/text.h"
 
 #define ONE_ORDER "the index is ascending with NULLs last and is read from either end, other orders are sorted"
-#define LATER(p, what) kl_sql__refuse_here(p, what, NULL)
+#define LATER(p, feature) kl_sql__refuse_here(p, feature, NULL)
 
 static enum kl_rc may(struct kl_parser *p, const char *what) {
-    return p->ctx->session->role >= KL_ROLE_SERVICE
-               ? KL_OK
-               : kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to %s an index", what);
+    if (p->ctx->session->role >= KL_ROLE_SERVICE) {
+        return KL_OK;
+    }
+    return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to %s an index", what);
 }
 
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position) {
@@ -190,10 +191,11 @@ enum kl_rc kl_sql__plan_index(
 static enum kl_rc indexable(struct kl_parser *p, const struct kl_table *t, int at) {
     KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(kl_sql__need_table(p, t, at));
-    return t->type != KL_TABLE_STREAM
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                     "indexes are not supported for STREAM tables: their rows are found by time");
+    if (t->type != KL_TABLE_STREAM) {
+        return KL_OK;
+    }
+    return kl_fail_at(
+        p->err, KL_E_UNSUPPORTED, at, "indexes are not supported for STREAM tables: their rows are found by time");
 }
 
 /* Consumes the optional WITH (language = 'german') clause of a text index. */
@@ -220,11 +222,13 @@ static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
 /* Consumes the clauses after the column list up to the end of the statement, and rejects the unsupported ones. */
 static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
     static const struct {
-        const char *words, *what, *hint;
+        const char *words, *feature, *hint;
     } refused[] = {{"include", "INCLUDE", "Name the columns among those of the index."},
         {"where", "a partial index (WHERE)", "Leave WHERE out."}, {"with", "WITH in CREATE INDEX", NULL},
         {"tablespace", "TABLESPACE", NULL}, {"nulls not distinct", "NULLS NOT DISTINCT", NULL}};
-    KL_TRY(def->method == KL_INDEX_TEXT ? text_options(p, def) : KL_OK);
+    if (def->method == KL_INDEX_TEXT) {
+        KL_TRY(text_options(p, def));
+    }
     kl_sql__take(p, "nulls distinct");
     struct kl_parser with = *p;
     if (kl_sql__take(&with, "with") && kl_sql__take_punct(&with, '(') &&
@@ -234,7 +238,7 @@ static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
     for (size_t i = 0; i < KL_LEN(refused); i++) {
         struct kl_parser look = *p;
         if (kl_sql__take(&look, refused[i].words)) {
-            return kl_sql__refuse_here(p, refused[i].what, refused[i].hint);
+            return kl_sql__refuse_here(p, refused[i].feature, refused[i].hint);
         }
     }
     return kl_sql__need_end(p);
@@ -306,7 +310,10 @@ static struct kl_table *table_of_index(const struct kl_cat *cat, const struct kl
 enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    KL_TRY(a ? may(p, "alter") : kl_sql__no_room(p->err));
+    if (!a) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(may(p, "alter"));
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     bool if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, &name));
@@ -318,9 +325,11 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
     struct kl_table *t = table_of_index(p->ctx->cat, &name);
     if (!t) {
-        return if_exists ? KL_OK
-                         : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "index \"%.*s.%.*s\" does not exist",
-                               KL_FMT(name.ns), KL_FMT(name.name));
+        if (if_exists) {
+            return KL_OK;
+        }
+        return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns),
+            KL_FMT(name.name));
     }
     a->op = KL_ALTER_RENAME_CONSTRAINT;
     a->column = name.name;
@@ -338,9 +347,11 @@ enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p) {
     struct kl_table *t = NULL;
     const struct kl_index *index = kl_cat_index(p->ctx->cat, name.ns, name.name, &t);
     if (!index) {
-        return p->plan->if_exists ? KL_OK
-                                  : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position,
-                                        "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns), KL_FMT(name.name));
+        if (p->plan->if_exists) {
+            return KL_OK;
+        }
+        return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns),
+            KL_FMT(name.name));
     }
     KL_TRY(kl_sql__may_alter(p, t));
     if (index->constraint) {

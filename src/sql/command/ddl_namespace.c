@@ -9,7 +9,9 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
     KL_TRY(admin(p));
     kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    KL_TRY(kl_sql__at_word(p, "user") ? KL_OK : kl_sql__refuse_keyword(p));
+    if (!kl_sql__at_word(p, "user")) {
+        KL_TRY(kl_sql__refuse_keyword(p));
+    }
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
     return kl_name_check(

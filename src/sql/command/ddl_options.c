@@ -163,13 +163,16 @@ static enum kl_rc set_flag(struct kl_parser *p, bool *ret) {
 static enum kl_rc set_scope(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice text;
     int at = kl_sql__here(p);
-    KL_TRY(c->has_scope ? twice(p, at, "SCOPE") : kl_sql__take_text(p, &text));
+    if (c->has_scope) {
+        return twice(p, at, "SCOPE");
+    }
+    KL_TRY(kl_sql__take_text(p, &text));
     c->has_scope = true;
     c->options.shared_scope = kl_slice_ieq_str(text, "shared");
-    return c->options.shared_scope || kl_slice_ieq_str(text, "user")
-               ? KL_OK
-               : kl_sql__bad_table(
-                     p, at, "Invalid SCOPE '%.*s'. Supported: USER, SHARED", KL_FMT(kl_slice_head(text, 60)));
+    if (c->options.shared_scope || kl_slice_ieq_str(text, "user")) {
+        return KL_OK;
+    }
+    return kl_sql__bad_table(p, at, "Invalid SCOPE '%.*s'. Supported: USER, SHARED", KL_FMT(kl_slice_head(text, 60)));
 }
 
 static enum kl_rc set_on_erase(struct kl_parser *p, struct kl_table_clauses *c) {
@@ -250,7 +253,13 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
         c->has_access = true;
         return kl_sql__access_level(p, text, at, &c->options.access);
     }
-    return type ? set_type(p, c, text, at) : storage ? set_storage(p, c, text, at) : flush_text(p, c, text, at);
+    if (type) {
+        return set_type(p, c, text, at);
+    }
+    if (storage) {
+        return set_storage(p, c, text, at);
+    }
+    return flush_text(p, c, text, at);
 }
 
 static enum kl_rc option_list(struct kl_parser *p, struct kl_table_clauses *c) {

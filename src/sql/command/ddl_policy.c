@@ -6,7 +6,11 @@
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
 static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
     struct kl_slice name;
-    KL_TRY(p->tok.kind == KL_TOK_IDENT ? kl_sql__take_text(p, &name) : kl_sql__take_name(p, &name));
+    if (p->tok.kind == KL_TOK_IDENT) {
+        KL_TRY(kl_sql__take_text(p, &name));
+    } else {
+        KL_TRY(kl_sql__take_name(p, &name));
+    }
     char *at = (char *)name.ptr; /* the name is a copy in the plan's arena, so it can be unescaped in place */
     for (size_t i = 0; i < name.len; i += name.ptr[i] == '"' && name.ptr[i + 1] == '"' ? 2 : 1) {
         *at++ = name.ptr[i];
@@ -63,7 +67,10 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to change policies");
     }
     p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
-    KL_TRY(p->plan->alter != NULL ? take_policy_name(p, ret_name) : kl_sql__no_room(p->err));
+    if (p->plan->alter == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(take_policy_name(p, ret_name));
     p->plan->alter->op = KL_ALTER_POLICY;
     KL_TRY(kl_sql__need(p, "on"));
     KL_TRY(kl_sql__take_table(p, &name));
@@ -146,9 +153,13 @@ static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy
 static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
     uint64_t names;
-    KL_TRY(policy != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (policy == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     *policy = given;
-    KL_TRY(kl_sql__take(p, "to") ? take_roles(p, policy) : KL_OK);
+    if (kl_sql__take(p, "to")) {
+        KL_TRY(take_roles(p, policy));
+    }
     KL_TRY(take_condition(p, "using", &policy->using));
     KL_TRY(take_condition(p, "with check", &policy->check));
     KL_TRY(kl_sql__need_end(p));
@@ -190,9 +201,13 @@ enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
     KL_TRY(take_target(p, &policy.name, &same));
     if (kl_sql__take(p, "as")) {
         policy.restrictive = kl_sql__take(p, "restrictive");
-        KL_TRY(policy.restrictive ? KL_OK : kl_sql__need(p, "permissive"));
+        if (!policy.restrictive) {
+            KL_TRY(kl_sql__need(p, "permissive"));
+        }
     }
-    KL_TRY(kl_sql__take(p, "for") ? take_command(p, &policy) : KL_OK);
+    if (kl_sql__take(p, "for")) {
+        KL_TRY(take_command(p, &policy));
+    }
     if (p->tok.punct == ',') {
         enum kl_rc rc = kl_sql__syntax_error(p);
         kl_err_hint(p->err, "A policy is FOR one command, or FOR ALL: make one for each.");
@@ -212,7 +227,9 @@ enum kl_rc kl_sql__parse_alter_policy(struct kl_parser *p) {
     }
     struct kl_policy policy = *old;
     p->plan->alter->old_policy = name;
-    KL_TRY(kl_sql__take(p, "rename to") ? take_policy_name(p, &policy.name) : KL_OK);
+    if (kl_sql__take(p, "rename to")) {
+        KL_TRY(take_policy_name(p, &policy.name));
+    }
     return take_clauses(p, policy);
 }
 

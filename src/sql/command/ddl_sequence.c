@@ -103,7 +103,10 @@ static enum kl_rc end_options(struct kl_parser *p, const struct options *o) {
 /* Consumes one or more sequence options. */
 static enum kl_rc take_options(struct kl_parser *p, struct options *o) {
     enum kl_rc rc = take_option(p, o);
-    KL_TRY(rc == KL_E_DECLINED ? kl_sql__syntax_error(p) : rc);
+    if (rc == KL_E_DECLINED) {
+        return kl_sql__syntax_error(p);
+    }
+    KL_TRY(rc);
     while ((rc = take_option(p, o)) == KL_OK) {
     }
     return rc == KL_E_DECLINED ? KL_OK : rc;
@@ -165,14 +168,19 @@ enum kl_rc kl_sql__alter_identity(
             KL_TRY(take_option(p, &o));
         }
     }
-    return n == 0 ? KL_E_DECLINED : counts ? end_options(p, &o) : not_identity(p, c);
+    if (n == 0) {
+        return KL_E_DECLINED;
+    }
+    return counts ? end_options(p, &o) : not_identity(p, c);
 }
 
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    KL_TRY(a ? KL_OK : kl_sql__no_room(p->err));
+    if (!a) {
+        return kl_sql__no_room(p->err);
+    }
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to alter a sequence");
     }
@@ -182,9 +190,11 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
     const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
     if (!c) {
-        return if_exists ? KL_OK
-                         : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position,
-                               "Table not found: there is no sequence %.*s", KL_FMT(p->plan->name));
+        if (if_exists) {
+            return KL_OK;
+        }
+        return kl_fail_at(
+            p->err, KL_E_NOT_FOUND, name.position, "Table not found: there is no sequence %.*s", KL_FMT(p->plan->name));
     }
     KL_TRY(kl_sql__may_alter(p, t));
     *a = (struct kl_alter){.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(c->name), .def = c->def};

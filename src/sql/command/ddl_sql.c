@@ -90,10 +90,9 @@ static enum kl_rc starts_query(struct kl_parser *p) {
     struct kl_parser look = *p;
     while (kl_sql__take_punct(&look, '(')) {
     }
-    return kl_sql__at_word(&look, "select") || kl_sql__at_word(&look, "with") || kl_sql__at_word(&look, "values") ||
-                   kl_sql__at_word(&look, "table")
-               ? KL_OK
-               : kl_sql__syntax_error(&look);
+    bool is_query = kl_sql__at_word(&look, "select") || kl_sql__at_word(&look, "with") ||
+                    kl_sql__at_word(&look, "values") || kl_sql__at_word(&look, "table");
+    return is_query ? KL_OK : kl_sql__syntax_error(&look);
 }
 
 enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query) {

@@ -69,10 +69,11 @@ static enum kl_rc take_object(struct kl_parser *p, const char *what, const char 
     int at = kl_sql__here(p);
     KL_TRY(take_value(p, what, ret));
     struct kl_slice s = kl_slice_trim(kl_slice_str(*ret));
-    return s.len > 0 && s.ptr[0] == '{' && kl_json_valid(s)
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s must be a JSON object",
-                     kl_slice_eq_str(kl_slice_str(what), "CREDENTIALS") ? "Credentials" : what);
+    if (s.len > 0 && s.ptr[0] == '{' && kl_json_valid(s)) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s must be a JSON object",
+        kl_slice_eq_str(kl_slice_str(what), "CREDENTIALS") ? "Credentials" : what);
 }
 
 /* Consumes one of the clauses that CREATE and ALTER STORAGE share. Returns KL_E_DECLINED if none is next. */
@@ -86,7 +87,10 @@ static enum kl_rc common_clause(struct kl_parser *p, struct kl_storage *s) {
         {"credentials", "CREDENTIALS", &s->credentials, true}, {"config", "CONFIG", &s->config, true}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
-            return (known[i].object ? take_object : take_value)(p, known[i].name, known[i].to);
+            if (known[i].object) {
+                return take_object(p, known[i].name, known[i].to);
+            }
+            return take_value(p, known[i].name, known[i].to);
         }
     }
     return KL_E_DECLINED;
@@ -147,10 +151,17 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
         return kl_fail(p->err, KL_E_INVALID_SQL, "PATH and BUCKET say the same: give one of them");
     }
     if (c->bucket) {
-        const char *scheme = strcmp(s->type, "s3") == 0 ? "s3://" : strcmp(s->type, "gcs") == 0 ? "gs://" : "az://";
+        const char *scheme = "az://";
+        if (strcmp(s->type, "s3") == 0) {
+            scheme = "s3://";
+        } else if (strcmp(s->type, "gcs") == 0) {
+            scheme = "gs://";
+        }
         const char *given = strstr(c->bucket, "://") ? "" : scheme;
         s->base_directory = kl_arena_printf(p->arena, "%s%s", given, c->bucket);
-        KL_TRY(s->base_directory ? KL_OK : kl_sql__no_room(p->err));
+        if (!s->base_directory) {
+            return kl_sql__no_room(p->err);
+        }
     }
     if (!c->region) {
         return KL_OK;

@@ -213,7 +213,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
 }
 
 /* Consumes a column definition, and appends the column and its inline constraints to *c. */
-static enum kl_rc column(struct kl_parser *p, struct columns *c) {
+static enum kl_rc take_column(struct kl_parser *p, struct columns *c) {
     struct kl_parsed_column col;
     int at = kl_sql__here(p);
     struct kl_parser look = *p;
@@ -248,7 +248,9 @@ static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
             break; /* a trailing comma is allowed */
         }
         KL_TRY(table_constraint(p, c, &is));
-        KL_TRY(is ? KL_OK : column(p, c));
+        if (!is) {
+            KL_TRY(take_column(p, c));
+        }
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
 }
@@ -455,13 +457,21 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__refuse_keyword(p));
-    KL_TRY(temporary ? take_temporary_name(p, &name) : kl_sql__take_new_table(p, &name));
+    if (temporary) {
+        KL_TRY(take_temporary_name(p, &name));
+    } else {
+        KL_TRY(kl_sql__take_new_table(p, &name));
+    }
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
     cols->table = name.name;
     p->plan->create->ns = name.ns; /* set early so that a foreign key can reference the new table itself */
     p->plan->create->name = name.name;
-    KL_TRY(is_table_as(*p) ? create_as(p, &name, &clauses) : create_columns(p, &name, cols, &clauses));
+    if (is_table_as(*p)) {
+        KL_TRY(create_as(p, &name, &clauses));
+    } else {
+        KL_TRY(create_columns(p, &name, cols, &clauses));
+    }
     if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {
         return kl_sql__bad_table(
             p, 0, temporary ? "a temporary table is a USER table" : "ON COMMIT can only be used on temporary tables");
@@ -479,7 +489,9 @@ enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_TABLE, "DROP TABLE of several tables", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (t) {
-        KL_TRY(kl_temporary_number(name.ns) != 0 ? KL_OK : kl_auth_may_drop(p->ctx->session->role, t, p->err));
+        if (kl_temporary_number(name.ns) == 0) {
+            KL_TRY(kl_auth_may_drop(p->ctx->session->role, t, p->err));
+        }
         KL_TRY(kl_sql__need_table(p, t, name.position));
         kl_sql__plan_set_table(p->plan, t);
         return KL_OK;
@@ -487,8 +499,9 @@ enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     if (!kl_role_is_admin(p->ctx->session->role)) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to drop this table");
     }
-    return p->plan->if_exists
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position,
-                     "Not found: Table '%.*s' not found in namespace '%.*s'", KL_FMT(name.name), KL_FMT(name.ns));
+    if (p->plan->if_exists) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "Not found: Table '%.*s' not found in namespace '%.*s'",
+        KL_FMT(name.name), KL_FMT(name.ns));
 }

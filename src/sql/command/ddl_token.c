@@ -17,7 +17,9 @@ enum option { MAX_READS, MAX_WRITES, SCOPE, EXPIRES, NAMESPACE };
 static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     struct kl_plan_token *t = p->plan->token = KL_ARENA_NEW(p->arena, struct kl_plan_token);
-    KL_TRY(t != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (t == NULL) {
+        return kl_sql__no_room(p->err);
+    }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->name));
     if (kind != KL_PLAN_CREATE_TOKEN && kl_agent_id_of(p->plan->name).len > 0) {
@@ -67,9 +69,11 @@ static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
     }
     bool is_later = kl_sql__parse_length(text, &lifetime) && kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK &&
                     *ret_us > now_us;
-    return is_later ? KL_OK
-                    : kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
-                          "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");
+    if (is_later) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
+        "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");
 }
 
 /* Consumes the value of one token option into plan->token. */
@@ -91,10 +95,11 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
         return take_expiry(p, &t->expires_us);
     case NAMESPACE:
         KL_TRY(kl_sql__take_text(p, &t->ns));
-        return kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, t->ns)) != NULL
-                   ? KL_OK
-                   : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist",
-                         KL_FMT(kl_utf8_cut(t->ns, 100)));
+        if (kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, t->ns)) != NULL) {
+            return KL_OK;
+        }
+        return kl_fail_at(
+            p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(kl_utf8_cut(t->ns, 100)));
     }
     KL_UNREACHABLE();
 }
@@ -134,7 +139,9 @@ enum kl_rc kl_sql__parse_create_token(struct kl_parser *p) {
     t->expires_us = kl_clock_wall_us() + DEFAULT_DAYS * KL_US_PER_DAY;
     t->max_reads = DEFAULT_READS;
     t->max_writes = DEFAULT_WRITES;
-    KL_TRY(kl_sql__take(p, "with") ? take_options(p, NAMESPACE) : KL_OK);
+    if (kl_sql__take(p, "with")) {
+        KL_TRY(take_options(p, NAMESPACE));
+    }
     KL_TRY(kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, t->ns), &t->ns, p->err));
     return kl_sql__need_end(p);
 }
@@ -145,7 +152,9 @@ enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p) {
     t->keep_changes = kl_sql__take(p, "keep changes");
     if (t->keep_changes) {
         t->until_us = INT64_MAX;
-        KL_TRY(kl_sql__take(p, "until") ? kl_sql__take_moment(p, &t->until_us) : KL_OK);
+        if (kl_sql__take(p, "until")) {
+            KL_TRY(kl_sql__take_moment(p, &t->until_us));
+        }
     } else {
         KL_TRY(kl_sql__need(p, "set"));
         KL_TRY(take_options(p, MAX_WRITES));

@@ -6,9 +6,13 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &s));
     *ret = kl_arena_dup(p->arena, s).ptr;
-    KL_TRY(*ret ? KL_OK : kl_sql__no_room(p->err));
-    return strlen(*ret) == s.len ? KL_OK
-                                 : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a label cannot hold a NUL character");
+    if (!*ret) {
+        return kl_sql__no_room(p->err);
+    }
+    if (strlen(*ret) == s.len) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a label cannot hold a NUL character");
 }
 
 /* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
@@ -17,17 +21,26 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
     struct kl_enum_change *x = KL_ARENA_NEW(p->arena, struct kl_enum_change);
     struct kl_table_name name;
     enum kl_role role = p->ctx->session->role;
-    KL_TRY(x ? kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err) : kl_sql__no_room(p->err));
+    if (!x) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err));
     kl_sql__start_plan(p, kind);
     p->plan->if_exists = op == KL_ENUM_DROP && kl_sql__take(p, "if exists");
-    KL_TRY(op == KL_ENUM_CREATE ? kl_sql__take_new_table(p, &name) : kl_sql__take_table(p, &name));
+    if (op == KL_ENUM_CREATE) {
+        KL_TRY(kl_sql__take_new_table(p, &name));
+    } else {
+        KL_TRY(kl_sql__take_table(p, &name));
+    }
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
     *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
     p->plan->enum_change = x;
     const struct kl_enum *e = op != KL_ENUM_CREATE ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
     for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
-        KL_TRY(kl_table_enum_col(t, e) >= 0 ? kl_sql__may_alter(p, t) : KL_OK);
+        if (kl_table_enum_col(t, e) >= 0) {
+            KL_TRY(kl_sql__may_alter(p, t));
+        }
     }
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
@@ -39,7 +52,10 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
         return kl_sql__refuse_here(p, "CREATE TYPE of anything but an ENUM", "A JSON column holds a composite value.");
     }
     x->labels = KL_ARENA_ARRAY(p->arena, const char *, KL_ENUM_LABELS_MAX);
-    KL_TRY(x->labels ? kl_sql__need_punct(p, '(') : kl_sql__no_room(p->err));
+    if (!x->labels) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_sql__need_punct(p, '('));
     for (bool more = p->tok.punct != ')'; more; more = kl_sql__take_punct(p, ',')) {
         if (x->n_labels == KL_ENUM_LABELS_MAX) {
             return kl_fail(p->err, KL_E_TOO_LARGE, "An enum may have at most %d labels", KL_ENUM_LABELS_MAX);
@@ -57,7 +73,9 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
         p->plan->if_not_exists = kl_sql__take(p, "if not exists");
         KL_TRY(take_label(p, &x->label));
         x->before = kl_sql__take(p, "before");
-        KL_TRY(x->before || kl_sql__take(p, "after") ? take_label(p, &x->other) : KL_OK);
+        if (x->before || kl_sql__take(p, "after")) {
+            KL_TRY(take_label(p, &x->other));
+        }
     } else if (kl_sql__take(p, "rename value")) {
         x->op = KL_ENUM_RENAME_VALUE;
         KL_TRY(take_label(p, &x->label));
@@ -68,7 +86,9 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
         x->op = KL_ENUM_RENAME;
         KL_TRY(kl_sql__take_spelled_name(p, &name));
         x->other = kl_arena_dup(p->arena, name).ptr;
-        KL_TRY(x->other ? KL_OK : kl_sql__no_room(p->err));
+        if (!x->other) {
+            return kl_sql__no_room(p->err);
+        }
     } else {
         return kl_sql__refuse_here(p, "this form of ALTER TYPE", "ADD VALUE, RENAME VALUE and RENAME TO are.");
     }

@@ -48,8 +48,10 @@ static enum kl_rc user_name(struct kl_parser *p) {
     }
     enum kl_rc rc = kl_sql__user_id(&p->tok, p->arena, &u->id);
     if (rc != KL_OK) {
-        return rc == KL_E_TOO_LARGE ? kl_sql__no_room(p->err)
-                                    : kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
+        if (rc == KL_E_TOO_LARGE) {
+            return kl_sql__no_room(p->err);
+        }
+        return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }
     u->id = kl_arena_dup(p->arena, u->id);
     kl_sql__advance(p);
@@ -92,10 +94,11 @@ static enum kl_rc acts_for(struct kl_parser *p) {
     int at = kl_sql__here(p);
     u->set_acts_for = true;
     KL_TRY(kl_sql__take_string(p, &u->acts_for));
-    return u->acts_for.len > 0 && u->acts_for.len <= KL_USER_ID_MAX
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
-                     "FOR takes the name of a user, with %% for any text, of 1 to %d bytes", KL_USER_ID_MAX);
+    if (u->acts_for.len > 0 && u->acts_for.len <= KL_USER_ID_MAX) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
+        "FOR takes the name of a user, with %% for any text, of 1 to %d bytes", KL_USER_ID_MAX);
 }
 
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
@@ -130,13 +133,6 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     }
     u->set_role = true;
     return kl_sql__need_end(p);
-}
-
-/* STORAGE 'id', or DEFAULT: that of each table. */
-static enum kl_rc storage(struct kl_parser *p) {
-    struct kl_plan_user *u = p->plan->user;
-    u->set_storage = true;
-    return kl_sql__take(p, "default") ? KL_OK : kl_sql__take_storage_id(p, &u->storage_id);
 }
 
 /* Parses a positive size such as '200 MB'. The units are PostgreSQL's, with a factor of 1024. */
@@ -210,7 +206,12 @@ static enum kl_rc change(struct kl_parser *p) {
     if (!u->set_storage_limit && kl_sql__take(p, "storage limit")) {
         return storage_limit(p);
     }
-    return !u->set_storage && kl_sql__take(p, "storage") ? storage(p) : kl_sql__syntax_error(p);
+    if (!u->set_storage && kl_sql__take(p, "storage")) {
+        u->set_storage = true;
+        /* With DEFAULT, each table's own storage is used. */
+        return kl_sql__take(p, "default") ? KL_OK : kl_sql__take_storage_id(p, &u->storage_id);
+    }
+    return kl_sql__syntax_error(p);
 }
 
 /* Checks the privilege for ALTER USER. Administrators may change any user. Other users may change only their own
@@ -224,10 +225,11 @@ static enum kl_rc may_alter(struct kl_parser *p) {
     if (!own_password || kl_role_is_admin(s->role)) {
         return kl_auth_may(s->role, KL_MAY_USER_DDL, p->err);
     }
-    return u->old_password.ptr
-               ? KL_OK
-               : kl_fail(p->err, KL_E_PERMISSION_DENIED,
-                     "To change your own password, end the statement with OLD PASSWORD and the one that you have");
+    if (u->old_password.ptr) {
+        return KL_OK;
+    }
+    return kl_fail(p->err, KL_E_PERMISSION_DENIED,
+        "To change your own password, end the statement with OLD PASSWORD and the one that you have");
 }
 
 enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p) {
@@ -267,9 +269,10 @@ static enum kl_rc storage_column(struct kl_parser *p, bool *ret_table) {
     at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &mode));
     *ret_table = kl_slice_eq_str(mode, "table");
-    return *ret_table || kl_slice_eq_str(mode, "region")
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "storage_mode is 'table' or 'region'");
+    if (*ret_table || kl_slice_eq_str(mode, "region")) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "storage_mode is 'table' or 'region'");
 }
 
 /* Builds the same plan as ALTER USER .. SET STORAGE. */

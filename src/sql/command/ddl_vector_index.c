@@ -92,10 +92,13 @@ static enum kl_rc take_column(struct kl_parser *p, const struct kl_table *t, str
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "Vector indexing is only supported for USER/SHARED tables");
     }
     *ret_col = kl_table_col(t, *ret);
-    return *ret_col < 0 ? kl_sql__no_column(t, KL_S(""), *ret, at, p->err)
-           : t->cols[*ret_col].type.id != KL_T_EMBEDDING
-               ? kl_fail_at(p->err, KL_E_TYPE, at, "Column '%.*s' is not EMBEDDING", KL_FMT(*ret))
-               : KL_OK;
+    if (*ret_col < 0) {
+        return kl_sql__no_column(t, KL_S(""), *ret, at, p->err);
+    }
+    if (t->cols[*ret_col].type.id != KL_T_EMBEDDING) {
+        return kl_fail_at(p->err, KL_E_TYPE, at, "Column '%.*s' is not EMBEDDING", KL_FMT(*ret));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc answer(struct kl_parser *p, const char *text) {

@@ -68,7 +68,9 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     p->plan->if_not_exists = !replace && kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__refuse_keyword(p));
     KL_TRY(kl_sql__take_new_table(p, &name));
-    KL_TRY(p->tok.punct == '(' ? kl_sql__take_name_list(p) : KL_OK);
+    if (p->tok.punct == '(') {
+        KL_TRY(kl_sql__take_name_list(p));
+    }
     KL_TRY(options(p));
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
@@ -77,7 +79,9 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "a view cannot read files: CREATE TABLE .. AS keeps what is in them");
     }
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
-    KL_TRY(p->plan->n_columns > 0 ? kl_sql__write_out_stars(p, &text) : KL_OK);
+    if (p->plan->n_columns > 0) {
+        KL_TRY(kl_sql__write_out_stars(p, &text));
+    }
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
     KL_TRY(
@@ -93,9 +97,10 @@ enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
     KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (!t) {
-        return p->plan->if_exists ? KL_OK
-                                  : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "View '%.*s' does not exist",
-                                        KL_FMT(p->plan->name));
+        if (p->plan->if_exists) {
+            return KL_OK;
+        }
+        return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "View '%.*s' does not exist", KL_FMT(p->plan->name));
     }
     if (t->type != KL_TABLE_VIEW) {
         enum kl_rc rc =

@@ -117,7 +117,11 @@ static bool same_default(const struct kl_default *a, const struct kl_default *b)
  * a dropped column, and `before` is NULL for a new one. `first` is true for the table's first version. */
 static void compare(const struct kl_column *before, const struct kl_column *now, bool first, struct kl_buf *out) {
     if (!before || !now) {
-        note(out, first ? "created" : before ? "dropped" : "added");
+        if (first) {
+            note(out, "created");
+        } else {
+            note(out, before ? "dropped" : "added");
+        }
         return;
     }
     if (strcmp(before->name, now->name) != 0) {

@@ -250,7 +250,7 @@ enum kl_rc kl_sql__take_default(
 enum kl_rc kl_sql__constraint_tail(struct kl_parser *p);
 /* Fails with KL_E_UNSUPPORTED and "<feature> is not available in this version" at the current token. `hint` may be
  * NULL. */
-enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint);
+enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *feature, const char *hint);
 /* The options and clauses that follow the column list of CREATE TABLE. */
 struct kl_table_clauses {
     enum kl_table_type type; /* table type, or 0 if it was not specified */

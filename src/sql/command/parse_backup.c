@@ -60,7 +60,9 @@ static enum kl_rc parse(struct kl_parser *p, const char *before_path) {
         KL_TRY(kl_sql__need(p, before_path));
     }
     KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(p->plan->kind == KL_PLAN_RESTORE ? take_moment(p) : KL_OK);
+    if (p->plan->kind == KL_PLAN_RESTORE) {
+        KL_TRY(take_moment(p));
+    }
     return kl_sql__need_end(p);
 }
 
@@ -113,10 +115,11 @@ static enum kl_rc check_new_table(struct kl_parser *p, const struct kl_table_nam
     if (kl_cat_namespace(p->ctx->cat, name->ns) == NULL) {
         return kl_fail_at(p->err, KL_E_NOT_FOUND, name->position, "Namespace '%.*s' does not exist", KL_FMT(name->ns));
     }
-    return kl_cat_table(p->ctx->cat, name->ns, name->name) == NULL
-               ? kl_name_check("table", name->name, p->err)
-               : kl_fail_at(p->err, KL_E_EXISTS, name->position, "Table '%.*s.%.*s' already exists", KL_FMT(name->ns),
-                     KL_FMT(name->name));
+    if (kl_cat_table(p->ctx->cat, name->ns, name->name) == NULL) {
+        return kl_name_check("table", name->name, p->err);
+    }
+    return kl_fail_at(
+        p->err, KL_E_EXISTS, name->position, "Table '%.*s.%.*s' already exists", KL_FMT(name->ns), KL_FMT(name->name));
 }
 
 /* Checks that a table can be restored in place: a USER table requires FOR USER, and a SHARED table does not allow it. A
@@ -132,10 +135,10 @@ static enum kl_rc check_old_table(struct kl_parser *p, const struct kl_table_nam
         kl_err_hint(p->err, "FOR USER 'name' restores one user's; INTO another table those of everybody.");
         return KL_E_EXEC;
     }
-    return t->type == KL_TABLE_SHARED
-               ? kl_fail_at(p->err, KL_E_EXEC, at, "%s is a SHARED table: it has no rows of a user", t->qualified.ptr)
-               : kl_fail_at(
-                     p->err, KL_E_EXEC, name->position, "%s has no rows that a backup could hold", t->qualified.ptr);
+    if (t->type == KL_TABLE_SHARED) {
+        return kl_fail_at(p->err, KL_E_EXEC, at, "%s is a SHARED table: it has no rows of a user", t->qualified.ptr);
+    }
+    return kl_fail_at(p->err, KL_E_EXEC, name->position, "%s has no rows that a backup could hold", t->qualified.ptr);
 }
 
 /* The table does not have to exist, so a dropped table can be restored. */

@@ -170,9 +170,10 @@ static enum kl_rc parse_other(struct kl_parser *p) {
             if (absent[i].action != ANYONE) {
                 KL_TRY(kl_auth_may(p->ctx->session->role, (enum kl_action)absent[i].action, p->err));
             }
-            return strcmp(absent[i].name, "CREATE MATERIALIZED VIEW") == 0
-                       ? kl_fail(p->err, KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet")
-                       : refuse_statement(absent[i].name, p->err);
+            if (strcmp(absent[i].name, "CREATE MATERIALIZED VIEW") == 0) {
+                return kl_fail(p->err, KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet");
+            }
+            return refuse_statement(absent[i].name, p->err);
         }
     }
     /* The statement is unknown, so let PostgreSQL's parser find the position of any syntax error. */

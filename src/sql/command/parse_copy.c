@@ -144,21 +144,32 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_plan_copy *c) {
     /* Reject options that do not apply to the format. */
     bool csv = c->format == KL_COPY_CSV || c->format == KL_COPY_TSV;
     bool json = c->format == KL_COPY_JSON || c->format == KL_COPY_JSONL;
-    const char *option = json && c->delimiter != '\0'           ? "DELIMITER"
-                         : json && c->null_text != NULL         ? "NULL"
-                         : !csv && c->quote != '\0'             ? "QUOTE"
-                         : !csv && c->header == KL_HEADER_MATCH ? "HEADER MATCH"
-                         : json && c->header > KL_HEADER_NO     ? "HEADER"
-                                                                : NULL;
+    const char *option = NULL;
+    if (json && c->delimiter != '\0') {
+        option = "DELIMITER";
+    } else if (json && c->null_text != NULL) {
+        option = "NULL";
+    } else if (!csv && c->quote != '\0') {
+        option = "QUOTE";
+    } else if (!csv && c->header == KL_HEADER_MATCH) {
+        option = "HEADER MATCH";
+    } else if (json && c->header > KL_HEADER_NO) {
+        option = "HEADER";
+    }
     if (option != NULL) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "COPY %s is not available with this FORMAT", option);
     }
-    c->delimiter = c->delimiter != '\0' ? c->delimiter : c->format == KL_COPY_CSV ? ',' : '\t';
+    if (c->delimiter == '\0') {
+        c->delimiter = c->format == KL_COPY_CSV ? ',' : '\t';
+    }
     c->quote = c->quote != '\0' ? c->quote : '"';
-    c->null_text = c->null_text != NULL ? c->null_text : csv ? "" : "\\N";
-    return csv && c->quote == c->delimiter
-               ? kl_fail(p->err, KL_E_INVALID_SQL, "COPY delimiter and quote must be different")
-               : KL_OK;
+    if (c->null_text == NULL) {
+        c->null_text = csv ? "" : "\\N";
+    }
+    if (csv && c->quote == c->delimiter) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "COPY delimiter and quote must be different");
+    }
+    return KL_OK;
 }
 
 /* ---- The target table ---- */
@@ -214,7 +225,9 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
         return kl_sql__no_room(p->err);
     }
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(kl_sql__take_punct(p, '(') ? count_names(p, &columns) : KL_OK);
+    if (kl_sql__take_punct(p, '(')) {
+        KL_TRY(count_names(p, &columns));
+    }
     struct kl_slice target = kl_slice(start, (size_t)(p->tok.text.ptr - start));
     KL_TRY(kl_sql__need(p, "from"));
     if (!kl_sql__take(p, "stdin")) {

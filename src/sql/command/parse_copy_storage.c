@@ -23,7 +23,9 @@ static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret) {
     do {
         KL_TRY(kl_sql__take_name(&look, &name));
     } while (kl_sql__take_punct(&look, ','));
-    KL_TRY(look.tok.punct == ')' ? KL_OK : kl_sql__syntax_error(&look));
+    if (look.tok.punct != ')') {
+        return kl_sql__syntax_error(&look);
+    }
     return kl_sql__take_parens(p, ret);
 }
 
@@ -34,7 +36,9 @@ static enum kl_rc take_table(struct kl_parser *p) {
     const char *from = p->tok.text.ptr;
     KL_TRY(kl_sql__take_table(p, &name));
     struct kl_slice table = kl_slice_trim(kl_slice(from, (size_t)(p->tok.text.ptr - from)));
-    KL_TRY(p->tok.punct == '(' ? take_columns(p, &columns) : KL_OK);
+    if (p->tok.punct == '(') {
+        KL_TRY(take_columns(p, &columns));
+    }
     const char *text = kl_arena_printf(p->arena, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(table));
     struct kl_parser own = *p; /* the SELECT is generated text, so its errors are reported at the table name */
     own.stmt = kl_slice_str(text ? text : "");
@@ -51,15 +55,19 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
     int at = kl_sql__here(p);
     struct kl_slice text;
     KL_TRY(kl_sql__take_text(p, &text));
-    enum kl_data_format named = kl_slice_ieq_str(text, "parquet") ? KL_DATA_PARQUET
-                                : kl_slice_ieq_str(text, "csv")   ? KL_DATA_CSV
-                                                                  : KL_DATA_JSON;
-    if (named == KL_DATA_JSON && !kl_slice_ieq_str(text, "json")) {
+    enum kl_data_format named = KL_DATA_JSON;
+    if (kl_slice_ieq_str(text, "parquet")) {
+        named = KL_DATA_PARQUET;
+    } else if (kl_slice_ieq_str(text, "csv")) {
+        named = KL_DATA_CSV;
+    } else if (!kl_slice_ieq_str(text, "json")) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FORMAT is parquet, csv or json, not \"%.*s\"", KL_FMT(text));
     }
-    return named == f->format ? KL_OK
-                              : kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-                                    "the name of the file ends in %s, which is another format", f->ending);
+    if (named == f->format) {
+        return KL_OK;
+    }
+    return kl_fail_at(
+        p->err, KL_E_INVALID_SQL, at, "the name of the file ends in %s, which is another format", f->ending);
 }
 
 /* Consumes the value of the COMPRESSION option, which is valid only for Parquet files. */
@@ -90,9 +98,10 @@ static enum kl_rc take_csv_option(struct kl_parser *p, struct kl_plan_file *f, b
     }
     if (header) {
         f->header = kl_sql__take_header(p);
-        return f->header != KL_HEADER_MATCH
-                   ? KL_OK
-                   : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "HEADER MATCH is for COPY .. FROM STDIN");
+        if (f->header != KL_HEADER_MATCH) {
+            return KL_OK;
+        }
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "HEADER MATCH is for COPY .. FROM STDIN");
     }
     KL_TRY(kl_sql__take_string(p, &text));
     f->delimiter = kl_data_delimiter(text);
@@ -164,7 +173,13 @@ static enum kl_rc put_source(struct kl_parser *p, const struct kl_table *t, stru
         kl_buf_puts(out, i > 0 ? ", " : "");
         kl_name_to_sql(kl_slice_str(t->cols[i].name), out);
     }
-    kl_buf_printf(out, " FROM read_%s(STORAGE ", csv ? "csv" : f->format == KL_DATA_JSON ? "json" : "parquet");
+    const char *format = "parquet";
+    if (csv) {
+        format = "csv";
+    } else if (f->format == KL_DATA_JSON) {
+        format = "json";
+    }
+    kl_buf_printf(out, " FROM read_%s(STORAGE ", format);
     kl_text_to_sql(f->storage, out);
     kl_buf_puts(out, ", ");
     kl_text_to_sql(f->path, out);
@@ -200,7 +215,9 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     const char *start = p->tok.text.ptr;
     char *target, *columns;
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(p->tok.punct == '(' ? take_columns(p, &names) : KL_OK);
+    if (p->tok.punct == '(') {
+        KL_TRY(take_columns(p, &names));
+    }
     KL_TRY(kl_sql__plain_text(names, p->arena, &columns, p->err));
     KL_TRY(kl_sql__plain_text(kl_slice(start, (size_t)(p->tok.text.ptr - start)), p->arena, &target, p->err));
     KL_TRY(kl_sql__known_table(p, &name, &t));
@@ -244,7 +261,9 @@ enum kl_rc kl_sql__parse_copy_storage(struct kl_parser *p) {
         return KL_E_DECLINED;
     }
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_STORAGE_FILES, p->err));
-    KL_TRY(file ? KL_OK : kl_sql__no_room(p->err));
+    if (!file) {
+        return kl_sql__no_room(p->err);
+    }
     if (way == FROM) {
         return copy_from(p, file);
     }

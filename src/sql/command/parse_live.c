@@ -49,11 +49,13 @@ static enum kl_rc one_option(struct kl_parser *p, struct kl_bound_live *live) {
     }
     KL_TRY(kl_sql__need_op(p, "="));
     live->from_number |= to == &live->from && p->tok.kind == KL_TOK_INT;
-    return kl_sql__take_count(p,
-        to == &live->from        ? "from"
-        : to == &live->last_rows ? "last_rows"
-                                 : "batch_size",
-        to == &live->batch_size ? 1 : 0, INT64_MAX, to);
+    const char *label = "batch_size";
+    if (to == &live->from) {
+        label = "from";
+    } else if (to == &live->last_rows) {
+        label = "last_rows";
+    }
+    return kl_sql__take_count(p, label, to == &live->batch_size ? 1 : 0, INT64_MAX, to);
 }
 
 /* Parses the OPTIONS clause into *live. The parser covers the whole statement, so that error positions are correct, and

@@ -16,7 +16,9 @@ static enum kl_rc take_tables(struct kl_parser *p) {
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "VACUUM and ANALYZE require Service, DBA, or System role");
     }
-    KL_TRY(p->tok.punct == '(' ? kl_sql__take_parens(p, &ignored) : KL_OK);
+    if (p->tok.punct == '(') {
+        KL_TRY(kl_sql__take_parens(p, &ignored));
+    }
     while (kl_sql__take(p, "full") || kl_sql__take(p, "freeze") || kl_sql__take(p, "verbose") ||
            kl_sql__take(p, "analyze")) {
     }
@@ -25,7 +27,9 @@ static enum kl_rc take_tables(struct kl_parser *p) {
         struct kl_table *t;
         KL_TRY(kl_sql__take_table(p, &name));
         KL_TRY(kl_sql__known_table(p, &name, &t));
-        KL_TRY(p->tok.punct == '(' ? kl_sql__take_parens(p, &ignored) : KL_OK);
+        if (p->tok.punct == '(') {
+            KL_TRY(kl_sql__take_parens(p, &ignored));
+        }
     }
     return KL_OK;
 }

@@ -21,9 +21,10 @@ static enum kl_rc take_every(struct kl_parser *p, struct kl_backup_schedule *s) 
     bool fits =
         iv.days >= -366 && iv.days <= 366 && iv.us >= -KL_BACKUP_EVERY_MAX_US && iv.us <= KL_BACKUP_EVERY_MAX_US;
     s->every_us = fits ? iv.days * KL_US_PER_DAY + iv.us : 0;
-    return s->every_us >= KL_BACKUP_EVERY_MIN_US && s->every_us <= KL_BACKUP_EVERY_MAX_US
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "EVERY must be from '1 second' to '366 days'");
+    if (s->every_us >= KL_BACKUP_EVERY_MIN_US && s->every_us <= KL_BACKUP_EVERY_MAX_US) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "EVERY must be from '1 second' to '366 days'");
 }
 
 /* Consumes EVERY and the optional AT, KEEP and WITH LOG clauses, up to the end of the statement. */
@@ -40,9 +41,9 @@ static enum kl_rc take_when(struct kl_parser *p, struct kl_backup_schedule *s) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT takes a time of the day in UTC, such as '03:00'");
         }
         s->at_us = time.i % KL_US_PER_DAY;
-        KL_TRY(s->every_us % KL_US_PER_DAY == 0
-                   ? KL_OK
-                   : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT needs EVERY to be whole days, such as '1 day'"));
+        if (s->every_us % KL_US_PER_DAY != 0) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT needs EVERY to be whole days, such as '1 day'");
+        }
     }
     if (kl_sql__take(p, "keep")) {
         KL_TRY(kl_sql__take_count(p, "KEEP", 1, KL_BACKUP_KEEP_MAX, &keep));

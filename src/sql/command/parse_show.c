@@ -298,11 +298,14 @@ enum kl_rc kl_sql__parse_describe(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
-    enum kl_plan_kind kind = kl_sql__take(p, "job")       ? KL_PLAN_KILL_JOB
-                             : kl_sql__take(p, "query")   ? KL_PLAN_KILL_QUERY
-                             : kl_sql__take(p, "session") ? KL_PLAN_KILL_SESSION
-                                                          : KL_PLAN_KILL_LIVE;
-    if (kind == KL_PLAN_KILL_LIVE) {
+    enum kl_plan_kind kind = KL_PLAN_KILL_LIVE;
+    if (kl_sql__take(p, "job")) {
+        kind = KL_PLAN_KILL_JOB;
+    } else if (kl_sql__take(p, "query")) {
+        kind = KL_PLAN_KILL_QUERY;
+    } else if (kl_sql__take(p, "session")) {
+        kind = KL_PLAN_KILL_SESSION;
+    } else {
         KL_TRY(kl_sql__need(p, "live query"));
     }
     if (kind == KL_PLAN_KILL_LIVE || kind == KL_PLAN_KILL_JOB) {

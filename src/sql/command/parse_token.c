@@ -126,8 +126,10 @@ enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret) {
     }
     enum kl_rc rc = kl_sql__string(&p->tok, p->arena, &s);
     if (rc != KL_OK) {
-        return rc == KL_E_TOO_LARGE ? kl_sql__no_room(p->err)
-                                    : kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
+        if (rc == KL_E_TOO_LARGE) {
+            return kl_sql__no_room(p->err);
+        }
+        return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }
     *ret = kl_arena_dup(p->arena, s);
     kl_sql__advance(p);

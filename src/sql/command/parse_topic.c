@@ -55,9 +55,10 @@ static enum kl_rc take_topic(struct kl_parser *p, struct kl_topic **ret) {
     KL_TRY(take_topic_name(p));
     const struct kl_plan_topic *t = p->plan->topic;
     *ret = kl_cat_topic(p->ctx->cat, t->ns, t->name);
-    return *ret ? KL_OK
-                : kl_fail_at(
-                      p->err, KL_E_NOT_FOUND, at, "Topic '%.*s.%.*s' does not exist", KL_FMT(t->ns), KL_FMT(t->name));
+    if (*ret) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Topic '%.*s.%.*s' does not exist", KL_FMT(t->ns), KL_FMT(t->name));
 }
 
 /* ---- options ---- */
@@ -148,7 +149,9 @@ enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
     if (kl_sql__take(p, "with")) {
         KL_TRY(take_options(p, &t->options));
     }
-    KL_TRY(kl_sql__take(p, "from query") ? take_standing_query(p, &p->plan->text) : KL_OK);
+    if (kl_sql__take(p, "from query")) {
+        KL_TRY(take_standing_query(p, &p->plan->text));
+    }
     return kl_sql__need_end(p);
 }
 
@@ -269,9 +272,10 @@ static enum kl_rc take_place(struct kl_parser *p, struct kl_plan_topic *t) {
 static enum kl_rc take_group(struct kl_parser *p) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->topic->group));
-    return p->plan->topic->group.len > 0
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a group has at least one character");
+    if (p->plan->topic->group.len > 0) {
+        return KL_OK;
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a group has at least one character");
 }
 
 /* Parses ALTER TOPIC .. SET GROUP, which moves a consumer group to a position or makes it skip one message. */
@@ -312,21 +316,32 @@ static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
 static enum kl_rc alter_queries(struct kl_parser *p) {
     struct kl_table_name topic;
     struct kl_plan_standing *s = KL_ARENA_NEW(p->arena, struct kl_plan_standing);
-    KL_TRY(s != NULL ? kl_sql__take_table(p, &topic) : kl_sql__no_room(p->err));
+    if (s == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_sql__take_table(p, &topic));
     kl_sql__start_plan(p, KL_PLAN_STANDING);
     p->plan->standing = s;
     s->ns = topic.ns;
     s->topic = topic.name;
     bool adds = kl_sql__take(p, "add query");
-    KL_TRY(adds ? KL_OK : kl_sql__need(p, "drop query"));
+    if (!adds) {
+        KL_TRY(kl_sql__need(p, "drop query"));
+    }
     p->plan->if_not_exists = adds && kl_sql__take(p, "if not exists");
     p->plan->if_exists = !adds && kl_sql__take(p, "if exists");
     int at = kl_sql__here(p);
-    KL_TRY(p->tok.kind == KL_TOK_WORD ? kl_sql__take_name(p, &s->name) : kl_sql__take_text(p, &s->name));
+    if (p->tok.kind == KL_TOK_WORD) {
+        KL_TRY(kl_sql__take_name(p, &s->name));
+    } else {
+        KL_TRY(kl_sql__take_text(p, &s->name));
+    }
     if (s->name.len == 0 || s->name.len > KL_STANDING_NAME_MAX) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a query has 1 to %d bytes", KL_STANDING_NAME_MAX);
     }
-    KL_TRY(adds ? take_standing_query(p, &s->query) : KL_OK);
+    if (adds) {
+        KL_TRY(take_standing_query(p, &s->query));
+    }
     KL_TRY(take_query_user(p, &s->user));
     return kl_sql__need_end(p);
 }

@@ -10,10 +10,11 @@
 static bool take_work(struct kl_parser *p) { return kl_sql__take(p, "work") || kl_sql__take(p, "transaction"); }
 
 static enum kl_rc isolation(struct kl_parser *p) {
-    return kl_sql__take(p, "serializable") || kl_sql__take(p, "repeatable read") || kl_sql__take(p, "read committed") ||
-                   kl_sql__take(p, "read uncommitted")
-               ? KL_OK
-               : kl_sql__syntax_error(p);
+    if (kl_sql__take(p, "serializable") || kl_sql__take(p, "repeatable read") || kl_sql__take(p, "read committed") ||
+        kl_sql__take(p, "read uncommitted")) {
+        return KL_OK;
+    }
+    return kl_sql__syntax_error(p);
 }
 
 /* Consumes transaction modes, such as ISOLATION LEVEL, READ ONLY and DEFERRABLE, up to the end of the statement. Commas
@@ -255,7 +256,9 @@ static enum kl_rc set_name(struct kl_parser *p, bool *ret_special) {
         KL_TRY(kl_sql__take_name(p, &part));
         char *both = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(p->plan->name), KL_FMT(part));
         p->plan->name = kl_slice_str(both);
-        KL_TRY(both ? KL_OK : kl_sql__no_room(p->err));
+        if (!both) {
+            return kl_sql__no_room(p->err);
+        }
     }
     return KL_OK;
 }

@@ -34,7 +34,9 @@ enum kl_rc kl_sql__parse_undo(struct kl_parser *p) {
     if (u->token.len == 0) { /* an empty name would match the changes that the user made without a token */
         return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "The name of a token cannot be empty");
     }
-    KL_TRY(kl_sql__take(p, "since") ? kl_sql__take_moment(p, &u->since_us) : KL_OK);
+    if (kl_sql__take(p, "since")) {
+        KL_TRY(kl_sql__take_moment(p, &u->since_us));
+    }
     return kl_sql__need_end(p);
 }
 

@@ -118,8 +118,10 @@ static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct
     if (check) {
         return ADD(x, KL_S("ADD"), label, clause);
     }
-    return key || unique ? ADD(x, KL_S("ADD"), label, clause, KL_S("("), column, KL_S(")"))
-                         : ADD(x, KL_S("ADD"), label, KL_S("FOREIGN KEY ("), column, KL_S(")"), clause);
+    if (key || unique) {
+        return ADD(x, KL_S("ADD"), label, clause, KL_S("("), column, KL_S(")"));
+    }
+    return ADD(x, KL_S("ADD"), label, KL_S("FOREIGN KEY ("), column, KL_S(")"), clause);
 }
 
 /* Splits the definition of a new column in two passes. The first appends ADD COLUMN with the clauses that belong to the
@@ -149,7 +151,9 @@ static enum kl_rc split_column(struct pieces *x) {
                 own[n++] = since(p, from);
             }
         }
-        KL_TRY(constraints ? KL_OK : add(x, own, n));
+        if (!constraints) {
+            KL_TRY(add(x, own, n));
+        }
     }
     return KL_OK;
 }
@@ -199,12 +203,18 @@ enum kl_rc kl_sql_pieces(
         skip_name(p);
     }
     x.head = since(p, stmt.ptr);
-    KL_TRY(alters ? split_operations(&x) : split_names(&x));
+    if (alters) {
+        KL_TRY(split_operations(&x));
+    } else {
+        KL_TRY(split_names(&x));
+    }
     if (x.n < 2 || p->tok.kind == KL_TOK_BAD) {
         return KL_OK;
     }
     *ret = KL_ARENA_ARRAY(arena, struct kl_slice, x.n);
-    KL_TRY(*ret != NULL ? KL_OK : kl_sql__no_room(err));
+    if (*ret == NULL) {
+        return kl_sql__no_room(err);
+    }
     memcpy(*ret, all, x.n * sizeof(*all));
     *ret_n = x.n;
     return KL_OK;

@@ -26,8 +26,10 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     kl_buf_putc(out, ' ');
     const struct kl_sequence *s = c->def.kind == KL_DEFAULT_SEQUENCE ? &c->def.sequence : NULL;
     bool serial = s && s->kind == KL_SEQUENCE_SERIAL && s->start == 1 && s->step == 1 && s->max == INT64_MAX;
-    if (serial) {
-        kl_buf_puts(out, c->type.id == KL_T_INT ? "SERIAL" : c->type.id == KL_T_BIGINT ? "BIGSERIAL" : "SMALLSERIAL");
+    if (serial && c->type.id == KL_T_INT) {
+        kl_buf_puts(out, "SERIAL");
+    } else if (serial) {
+        kl_buf_puts(out, c->type.id == KL_T_BIGINT ? "BIGSERIAL" : "SMALLSERIAL");
     } else {
         kl_declared_text(&c->declared, c->type, out);
     }

@@ -225,12 +225,10 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
         if (!comment) {
             continue;
         }
-        put_table(out,
-            i > 0                      ? "COMMENT ON COLUMN "
-            : t->type == KL_TABLE_VIEW ? "COMMENT ON VIEW "
-                                       : "COMMENT ON TABLE ",
-            t);
-        if (i > 0) {
+        if (i == 0) {
+            put_table(out, t->type == KL_TABLE_VIEW ? "COMMENT ON VIEW " : "COMMENT ON TABLE ", t);
+        } else {
+            put_table(out, "COMMENT ON COLUMN ", t);
             kl_buf_putc(out, '.');
             put_name(out, t->cols[i - 1].name);
         }
@@ -287,7 +285,9 @@ static void put_foreign_key(struct kl_buf *out, const struct kl_reference *r) {
     put_columns(out, r->child, r->cols, r->key->n_cols, true);
     put_table(out, " REFERENCES ", r->parent);
     put_columns(out, r->parent, r->parent_cols, r->key->n_cols, true);
-    kl_buf_puts(out, !rules->match_full ? "" : owned ? " /* was MATCH FULL */" : " MATCH FULL");
+    if (rules->match_full) {
+        kl_buf_puts(out, owned ? " /* was MATCH FULL */" : " MATCH FULL");
+    }
     kl_buf_printf(
         out, keeps_update ? " ON UPDATE %s" : " /* was ON UPDATE %s */", kl_key_action_name(rules->on_update));
     kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
@@ -388,7 +388,11 @@ void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, st
             put_foreign_key(&parts[2], &r);
         }
     }
-    (t->type == KL_TABLE_VIEW ? put_view : put_expressions)(&late, t);
+    if (t->type == KL_TABLE_VIEW) {
+        put_view(&late, t);
+    } else {
+        put_expressions(&late, t);
+    }
     if (late.len > 0) {
         kl_buf_puts(&parts[3], "SET search_path = ");
         put_schema(&parts[3], t->type == KL_TABLE_VIEW ? t->view_ns : t->ns);

@@ -93,7 +93,10 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
     case KL_AGG_BOOL_AND:
     case KL_AGG_BOOL_OR:
         *ret = KL_TYPE(BOOLEAN);
-        return arg.id == KL_T_BOOLEAN ? KL_OK : no_aggregate(kind == KL_AGG_BOOL_OR ? "bool_or" : "bool_and", arg, err);
+        if (arg.id != KL_T_BOOLEAN) {
+            return no_aggregate(kind == KL_AGG_BOOL_OR ? "bool_or" : "bool_and", arg, err);
+        }
+        return KL_OK;
     case KL_AGG_PERCENTILE_CONT:
     case KL_AGG_PERCENTILE_DISC:
         *ret = arg;
@@ -211,9 +214,15 @@ static void put_element(struct kl_buf *out, const struct kl_val *v) {
 static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
     size_t *ret_separator_len, struct kl_err *err) {
     struct kl_val second = kl_val_text(KL_S(","));
-    KL_TRY(agg->second != NULL ? kl_expr_eval(agg->second, a->ev, &second, err) : KL_OK);
+    if (agg->second != NULL) {
+        KL_TRY(kl_expr_eval(agg->second, a->ev, &second, err));
+    }
+    struct kl_slice separator = KL_S(",");
+    if (agg->kind == KL_AGG_STRING) {
+        separator = second.null ? KL_S("") : kl_val_slice(&second);
+    }
     kl_buf_clear(&a->piece);
-    kl_buf_slice(&a->piece, agg->kind != KL_AGG_STRING ? KL_S(",") : second.null ? KL_S("") : kl_val_slice(&second));
+    kl_buf_slice(&a->piece, separator);
     *ret_separator_len = a->piece.len;
     if (agg->kind == KL_AGG_STRING) {
         kl_buf_slice(&a->piece, kl_val_slice(v));
@@ -228,7 +237,9 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
         kl_buf_putc(&a->piece, ':');
         kl_func__put_json(&a->piece, &second);
     }
-    KL_TRY(a->piece.failed ? kl_agg__full(a, err) : KL_OK);
+    if (a->piece.failed) {
+        return kl_agg__full(a, err);
+    }
     return kl_eval_charge(a->ev, a->piece.len, err);
 }
 
@@ -255,12 +266,16 @@ static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, s
     }
     struct piece *p = kl_arena_alloc(&a->arena, sizeof(*p) + agg->n_order * sizeof(p->keys[0]));
     now.text = kl_arena_dup(&a->arena, now.text);
-    KL_TRY(p != NULL && now.text.ptr != NULL ? KL_OK : kl_agg__full(a, err));
+    if (p == NULL || now.text.ptr == NULL) {
+        return kl_agg__full(a, err);
+    }
     *p = now;
     for (size_t i = 0; i < agg->n_order; i++) {
         struct kl_val key;
         KL_TRY(kl_expr_eval(agg->order[i].expr, a->ev, &key, err));
-        KL_TRY(kl_val_dup(&a->arena, &key, &p->keys[i]) ? KL_OK : kl_agg__full(a, err));
+        if (!kl_val_dup(&a->arena, &key, &p->keys[i])) {
+            return kl_agg__full(a, err);
+        }
     }
     return append(&s->room, &a->arena, &p, sizeof(p)) ? KL_OK : kl_agg__full(a, err);
 }
@@ -308,7 +323,9 @@ static enum kl_rc add_extreme(
         }
     }
     const struct kl_val *kept = kl_val_borrowed(v) > 0 ? kl_agg__keep(&s->room, &a->arena, v, 1) : v;
-    KL_TRY(kept != NULL ? KL_OK : kl_agg__full(a, err));
+    if (kept == NULL) {
+        return kl_agg__full(a, err);
+    }
     s->value = *kept;
     return KL_OK;
 }
@@ -335,7 +352,9 @@ enum kl_rc kl_agg__add_one(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_err *err) {
     struct kl_val v;
     bool counts = true;
-    KL_TRY(agg->filter != NULL ? kl_expr_test_row(agg->filter, a->ev, &counts, err) : KL_OK);
+    if (agg->filter != NULL) {
+        KL_TRY(kl_expr_test_row(agg->filter, a->ev, &counts, err));
+    }
     if (!counts || agg->arg == NULL) {
         s->count += counts;
         return KL_OK;
@@ -364,9 +383,10 @@ enum kl_rc kl_agg__add_one(
         return add_extreme(a, false, s, &v, err);
     case KL_AGG_PERCENTILE_CONT:
     case KL_AGG_PERCENTILE_DISC:
-        return kl_val_dup(&a->arena, &v, &s->value) && append(&s->room, &a->arena, &s->value, sizeof(v))
-                   ? KL_OK
-                   : kl_agg__full(a, err);
+        if (!kl_val_dup(&a->arena, &v, &s->value) || !append(&s->room, &a->arena, &s->value, sizeof(v))) {
+            return kl_agg__full(a, err);
+        }
+        return KL_OK;
     default:
         return add_piece(a, agg, s, &v, err);
     }
@@ -428,14 +448,18 @@ enum kl_rc kl_agg__finish(
         } else if (s->count == 0) {
             ret[i] = kl_val_null(agg->type.id);
         } else if (agg->kind >= KL_AGG_STRING) {
-            KL_TRY(finish_text(a, agg, s, &ret[i]) ? KL_OK : kl_agg__full(a, err));
+            if (!finish_text(a, agg, s, &ret[i])) {
+                return kl_agg__full(a, err);
+            }
         } else if (agg->kind >= KL_AGG_PERCENTILE_CONT) {
             KL_TRY(finish_percentile(a, agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_AVG) {
             KL_TRY(finish_avg(agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_SUM && agg->type.id == KL_T_BIGINT) {
             __int128 sum = kl_val_dec(&s->value);
-            KL_TRY(sum < INT64_MIN || sum > INT64_MAX ? kl_expr__out_of_range(KL_T_BIGINT, err) : KL_OK);
+            if (sum < INT64_MIN || sum > INT64_MAX) {
+                return kl_expr__out_of_range(KL_T_BIGINT, err);
+            }
             ret[i] = kl_val_i64((int64_t)sum);
         } else {
             ret[i] = s->value;

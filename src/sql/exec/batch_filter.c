@@ -255,7 +255,10 @@ static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_exp
     bool any = (logic ? e->op == KL_EXPR_OR : in) != negate;
     struct kl_batch_test *t = new_test(m, (struct kl_batch_test){.kind = any ? TEST_ANY : TEST_ALL});
     for (uint32_t i = e->n_args; t != NULL && i-- > (logic ? 0 : 1);) {
-        unsigned keeps = in ? EQUAL : EQUAL | (i == 1 ? GREATER : LESS);
+        unsigned keeps = EQUAL;
+        if (!in) {
+            keeps |= i == 1 ? GREATER : LESS;
+        }
         struct kl_batch_test *part =
             logic ? test_of(m, e->args[i], negate, depth + 1) : comparison(m, e->args[0], e->args[i], keeps, negate);
         if (part == NULL) {

@@ -62,7 +62,9 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     }
     KL_TRY(rc);
     size_t n = b->n;
-    KL_TRY(r->key != NULL ? kl_batch_keep_until(b, r->key->expr->index - r->o.first, r->key, r->last, err) : KL_OK);
+    if (r->key != NULL) {
+        KL_TRY(kl_batch_keep_until(b, r->key->expr->index - r->o.first, r->key, r->last, err));
+    }
     KL_TRY(kl_batch_filter_apply(&r->filter, b, err));
     if (r->o.struck != NULL) {
         *r->o.struck += n - b->n;
@@ -80,7 +82,9 @@ enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t t
         return r->o.source->fill(r->o.source, from, to, row, err);
     }
     for (size_t often = b->n > FEW_ROWS ? KL_MIN(to, r->o.n_often) : 0; from < often; from++) {
-        KL_TRY(r->vectors[from] == NULL ? b->vector(b, from, &r->vectors[from], err) : KL_OK);
+        if (r->vectors[from] == NULL) {
+            KL_TRY(b->vector(b, from, &r->vectors[from], err));
+        }
         kl_column_vector_get(r->vectors[from], r->at, &row[from]);
     }
     return from < to ? b->fill(b, r->at, from, to, row, err) : KL_OK;
@@ -91,7 +95,9 @@ static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
     while (r->alone == 0 && !has_rows_left(r)) {
         KL_TRY(next_batch(r, err));
     }
-    KL_TRY(++r->seen % CHECK_EVERY == 0 ? check_time(r, err) : KL_OK);
+    if (++r->seen % CHECK_EVERY == 0) {
+        KL_TRY(check_time(r, err));
+    }
     if (r->batch == NULL) {
         r->alone--;
         return s->next(s, r->o.row + r->o.first, err);
@@ -131,7 +137,9 @@ enum kl_rc kl_batch_reader_batch(struct kl_batch_reader *r, struct kl_row_batch 
     if (r->filter.n_rest > 0 || r->alone > 0) {
         return KL_E_DECLINED;
     }
-    KL_TRY(has_rows_left(r) ? KL_OK : next_batch(r, err));
+    if (!has_rows_left(r)) {
+        KL_TRY(next_batch(r, err));
+    }
     struct kl_row_batch *b = r->batch;
     if (b == NULL) {
         return KL_E_DECLINED;

@@ -208,7 +208,11 @@ static enum kl_rc keep_rows(struct asking *a, struct kl_err *err) {
 
 static enum kl_rc compare_hashed(struct asking *a, uint64_t hash, struct kl_err *err) {
     for (const struct kl_kept_row *row = kl_kept_find(&a->state->kept, hash); row != NULL; row = row->next) {
-        KL_TRY(row->hash == hash ? compare_row(a, row->vals, err) : kl_eval_charge(a->ev, 1, err));
+        if (row->hash == hash) {
+            KL_TRY(compare_row(a, row->vals, err));
+        } else {
+            KL_TRY(kl_eval_charge(a->ev, 1, err));
+        }
     }
     return KL_OK;
 }
@@ -241,11 +245,17 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     struct kl_range_values *ret, struct kl_err *err) {
     struct asking a = {.q = e->query, .state = state_of(e, ev->joins), .ev = ev};
     KL_ASSERT(a.q->is_set && a.q->n_left == 1);
-    KL_TRY(a.state != NULL ? keep_rows(&a, err) : kl_sql__no_room(err));
+    if (a.state == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(keep_rows(&a, err));
     const struct kl_kept *k = &a.state->kept;
     struct kl_val *keys = KL_ARENA_ARRAY(arena, struct kl_val, k->n + 1);
     size_t n = 0;
-    KL_TRY(keys != NULL ? kl_eval_spend(ev, k->n * KL_PRICE_ROW) : kl_joins__no_room(ev, err));
+    if (keys == NULL) {
+        return kl_joins__no_room(ev, err);
+    }
+    KL_TRY(kl_eval_spend(ev, k->n * KL_PRICE_ROW));
     for (size_t i = 0; i < k->n_buckets; i++) {
         for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
             /* Skip a value that cannot be cast, because it equals no value of the target type. */
@@ -279,7 +289,9 @@ static enum kl_rc run_for(const struct kl_expr *e, struct asking *a, const struc
     s->is_known = false;
     kl_kept_clear(&s->kept);
     for (size_t i = 0; i < e->n_args; i++) {
-        KL_TRY(kl_val_dup(&s->kept.arena, &args[i], &s->args[i]) ? KL_OK : kl_sql__no_room(err));
+        if (!kl_val_dup(&s->kept.arena, &args[i], &s->args[i])) {
+            return kl_sql__no_room(err);
+        }
     }
     a->sink = kl_joins__sink(take_row);
     KL_TRY(kl_joins__run_inner(a->q->select, &s->order, a->q->n_given > 0 ? args : NULL, a->ev, &a->sink, err));
@@ -296,7 +308,9 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     struct asking a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     struct kl_val *args = kl_arena_alloc(ev->arena, (e->n_args + q->n_left) * sizeof(*args));
-    KL_TRY(a.state != NULL && args != NULL ? KL_OK : kl_sql__no_room(err));
+    if (a.state == NULL || args == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
     }
@@ -305,9 +319,13 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     if (compares(q) && q->n_given == 0) {
         KL_TRY(keep_rows(&a, err));
         enum kl_rc rc = compare_kept(&a, err);
-        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        if (rc != KL_OK && rc != KL_E_END) {
+            return rc;
+        }
     } else {
-        KL_TRY(is_remembered(e, a.state, args) ? KL_OK : run_for(e, &a, args, err));
+        if (!is_remembered(e, a.state, args)) {
+            KL_TRY(run_for(e, &a, args, err));
+        }
         a.answer = a.state->answer;
     }
     kl_arena_rewind(ev->arena, mark);

@@ -56,9 +56,10 @@ static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new,
 static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *err) {
     KL_TRY(eval_order(s, s->n_batch, s->keys, err));
     *ret_other = s->batch.bytes != NULL && !kl_keys_equal((struct kl_val *)s->batch.bytes, s->keys, s->n_batch);
-    return s->batch.bytes != NULL || kl_agg__keep(&s->batch, &s->aggs.arena, s->keys, s->n_batch)
-               ? KL_OK
-               : kl_agg__full(&s->aggs, err);
+    if (s->batch.bytes == NULL && !kl_agg__keep(&s->batch, &s->aggs.arena, s->keys, s->n_batch)) {
+        return kl_agg__full(&s->aggs, err);
+    }
+    return KL_OK;
 }
 
 static void begin_batch(struct stage *s) {
@@ -98,9 +99,10 @@ static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl
         row[i] = kl_val_null(KL_T_NULL);
     }
     s->first = kl_arena_calloc(&s->aggs.arena, 1, s->table.entry_bytes);
-    return s->first != NULL && kl_agg__keep(&s->first->row, &s->aggs.arena, row, s->n_kept)
-               ? KL_OK
-               : kl_agg__full(&s->aggs, err);
+    if (s->first == NULL || !kl_agg__keep(&s->first->row, &s->aggs.arena, row, s->n_kept)) {
+        return kl_agg__full(&s->aggs, err);
+    }
+    return KL_OK;
 }
 
 /* Reads and groups one batch of rows. The row that ends the batch is saved in s->copy. A shallow copy is enough,
@@ -118,7 +120,9 @@ static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err 
             return s->by->n_keys == 0 && s->first == NULL ? add_empty_group(s, row, err) : KL_OK;
         }
         KL_TRY(rc);
-        KL_TRY(s->n_batch > 0 ? check_batch(s, &s->has_waiting, err) : KL_OK);
+        if (s->n_batch > 0) {
+            KL_TRY(check_batch(s, &s->has_waiting, err));
+        }
         if (s->has_waiting) {
             memcpy(s->copy, row, s->n_kept * sizeof(*row));
             return KL_OK;
@@ -132,7 +136,9 @@ static enum kl_rc next_group(struct kl_source *source, struct kl_val *row, struc
     struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
     struct kl_eval *ev = s->in.ev;
     for (bool passes = false; !passes;) {
-        KL_TRY(s->first == NULL && !s->ended ? read_batch(s, row, err) : KL_OK);
+        if (s->first == NULL && !s->ended) {
+            KL_TRY(read_batch(s, row, err));
+        }
         struct group *g = s->first;
         if (g == NULL) {
             return KL_E_END;

@@ -145,7 +145,10 @@ static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wa
     }
     enum kl_rc rc = kl_batch_reader_next(run->batches, err);
     enum kl_rc paid = kl_eval_spend(l->ev, (run->stats.read - before) / STRUCK_PER_ROW);
-    return rc == KL_OK || rc == KL_E_END ? (paid != KL_OK ? paid : rc) : rc;
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
+    return paid != KL_OK ? paid : rc;
 }
 
 /* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
@@ -168,9 +171,13 @@ static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_ex
 static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to, struct kl_err *err) {
     struct kl_source *s = l->run->source;
     from = KL_MAX(from, l->run->n_filled);
-    return !l->run->from_source || from >= to ? KL_OK
-           : l->run->batches != NULL          ? kl_batch_reader_fill(l->run->batches, from, to, err)
-                                              : s->fill(s, from, to, l->row + l->step->first, err);
+    if (!l->run->from_source || from >= to) {
+        return KL_OK;
+    }
+    if (l->run->batches != NULL) {
+        return kl_batch_reader_fill(l->run->batches, from, to, err);
+    }
+    return s->fill(s, from, to, l->row + l->step->first, err);
 }
 
 /* ---- materializing a table ---- */
@@ -205,8 +212,11 @@ static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     }
     KL_TRY(fill_slots(l, 0, l->step->n_slots, err));
     rc = hash_keys(l, true, &hash, err);
+    if (rc == KL_E_END) {
+        return KL_OK;
+    }
     if (rc != KL_OK) {
-        return rc == KL_E_END ? KL_OK : kl_joins__is_bad_value(rc) ? KL_E_DECLINED : rc;
+        return kl_joins__is_bad_value(rc) ? KL_E_DECLINED : rc;
     }
     KL_TRY(kl_eval_spend(l->ev, KEEP_FACTOR - 1));
     return kl_kept_add(&l->run->kept, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK : KL_E_TOO_LARGE;
@@ -274,9 +284,12 @@ static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals
         own[i] = vals[l->step->slots[i]];
     }
     l->run->stats.read++;
-    enum kl_rc rc = k->by_keys                                             ? keep_row(l, err)
-                    : kl_kept_add(&l->run->kept, own, l->step->n_slots, 0) ? KL_OK
-                                                                           : KL_E_TOO_LARGE;
+    enum kl_rc rc = KL_OK;
+    if (k->by_keys) {
+        rc = keep_row(l, err);
+    } else if (!kl_kept_add(&l->run->kept, own, l->step->n_slots, 0)) {
+        rc = KL_E_TOO_LARGE;
+    }
     return rc == KL_E_TOO_LARGE ? kl_joins__no_room(l->ev, err) : rc;
 }
 
@@ -377,10 +390,18 @@ static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct k
     int c = 0;
     for (; c == 0 && i < n; i++) {
         size_t slot = s->order[i].expr->index;
-        KL_TRY(slot >= first ? fill_slots(l, slot - first, slot - first + 1, err) : KL_OK);
+        if (slot >= first) {
+            KL_TRY(fill_slots(l, slot - first, slot - first + 1, err));
+        }
         c = kl_order_compare(&s->order[i], 1, &l->row[slot], &s->rows[0]->vals[i]);
     }
-    *ret_key = c > 0 ? i - 1 : c == 0 && i == s->n_keys ? i : SIZE_MAX;
+    if (c > 0) {
+        *ret_key = i - 1;
+    } else if (c == 0 && i == s->n_keys) {
+        *ret_key = i;
+    } else {
+        *ret_key = SIZE_MAX;
+    }
     return KL_OK;
 }
 
@@ -393,12 +414,16 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         const struct kl_sorter *s = l->join->sorter;
         size_t late_by = SIZE_MAX;
         bool meets = false;
-        KL_TRY(s != NULL && s->n > 0 && s->n == s->bound ? comes_too_late(l, &late_by, err) : KL_OK);
+        if (s != NULL && s->n > 0 && s->n == s->bound) {
+            KL_TRY(comes_too_late(l, &late_by, err));
+        }
         bool is_late = late_by != SIZE_MAX;
         /* Only the rows that satisfy `on` are presorted, because `on` may fix a sort key that the access path
          * ignores. */
         bool may_end = is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted;
-        KL_TRY(is_late && !may_end ? KL_OK : test(l->step->on, l->ev, &meets, err));
+        if (!is_late || may_end) {
+            KL_TRY(test(l->step->on, l->ev, &meets, err));
+        }
         if (meets && may_end) {
             return KL_E_END; /* all later rows also sort past the limit */
         }
@@ -500,9 +525,14 @@ static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret,
     *ret = 0;
     j->ev.row = row;
     j->has_asked = true;
-    KL_TRY(l.run != NULL && row != NULL ? ask(&l, j->is_repeated, err) : kl_sql__no_room(err));
+    if (l.run == NULL || row == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(ask(&l, j->is_repeated, err));
     struct kl_source *s = l.run->from_source ? l.run->source : NULL;
-    KL_TRY(s != NULL && s->skip != NULL ? s->skip(s, n, ret, err) : KL_OK);
+    if (s != NULL && s->skip != NULL) {
+        KL_TRY(s->skip(s, n, ret, err));
+    }
     l.run->stats.ns += j->ev.joins->is_timed ? kl_clock_mono_ns() - began : 0;
     return KL_OK;
 }
@@ -528,7 +558,9 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
         j.source.next = join_next_copy;
         j.source.fill = NULL;
         j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
-        KL_TRY(j.own_row != NULL ? KL_OK : kl_sql__no_room(err));
+        if (j.own_row == NULL) {
+            return kl_sql__no_room(err);
+        }
     }
     enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
     /* Close the sources after an error, because a failed source cannot be restarted. */

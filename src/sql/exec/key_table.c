@@ -26,10 +26,16 @@ static uint64_t hash_keys(const struct kl_val *keys, size_t n) {
 
 bool kl_keys_equal(const struct kl_val *a, const struct kl_val *b, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        bool equal = a[i].null || b[i].null         ? a[i].null == b[i].null
-                     : is_whole(&a[i])              ? a[i].i == b[i].i
-                     : kl_type_is_varlen(a[i].type) ? kl_slice_eq(kl_val_slice(&a[i]), kl_val_slice(&b[i]))
-                                                    : kl_val_cmp(&a[i], &b[i]) == 0;
+        bool equal;
+        if (a[i].null || b[i].null) {
+            equal = a[i].null == b[i].null;
+        } else if (is_whole(&a[i])) {
+            equal = a[i].i == b[i].i;
+        } else if (kl_type_is_varlen(a[i].type)) {
+            equal = kl_slice_eq(kl_val_slice(&a[i]), kl_val_slice(&b[i]));
+        } else {
+            equal = kl_val_cmp(&a[i], &b[i]) == 0;
+        }
         if (!equal) {
             return false;
         }

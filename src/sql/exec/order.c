@@ -80,7 +80,10 @@ static uint64_t text_number(const struct kl_val *v, size_t offset) {
 static uint64_t float_number(double d) {
     uint64_t bits;
     memcpy(&bits, &d, sizeof(bits));
-    return isnan(d) ? UINT64_MAX : d < 0 ? ~bits : bits | SIGN;
+    if (isnan(d)) {
+        return UINT64_MAX;
+    }
+    return d < 0 ? ~bits : bits | SIGN;
 }
 
 /* Maps v to an order-preserving integer. Returns false if it has none that is comparable with the integer for
@@ -179,7 +182,11 @@ static void sort_level(struct sorting *s, struct level at, struct kl_order_item 
         }
         items[i].number ^= flip;
     }
-    n <= FEW_ROWS ? insertion_sort(items, n) : radix_sort(items, n, s->spare);
+    if (n <= FEW_ROWS) {
+        insertion_sort(items, n);
+    } else {
+        radix_sort(items, n, s->spare);
+    }
     for (size_t from = 0, to; from < n; from = to) {
         for (to = from + 1; to < n && items[to].number == items[from].number;) {
             to++;

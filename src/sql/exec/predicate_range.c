@@ -94,9 +94,10 @@ static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
     if (d->in_set && d->in_set->kind == KL_EXPR_KIND_SUBQUERY && s && s->sets &&
         s->sets->of[d->in_set->index].is_read) {
         unsigned i = d->in_set->index;
-        return kl_set_keys(&s->sets->of[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)
-                   ? KL_OK
-                   : kl_sql__no_room(w->err);
+        if (!kl_set_keys(&s->sets->of[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)) {
+            return kl_sql__no_room(w->err);
+        }
+        return KL_OK;
     }
     ret->col = d->in_set ? -1 : ret->col;
     KL_TRY(bound(w, d->lo, d->lo_excl, &ret->lo, &ret->lo_excl));

@@ -109,7 +109,10 @@ static enum kl_rc sample_end(
     unsigned n = 0, hits = 0;
     ev.row = row;
     ev.sets = &ev.joins->sets;
-    KL_TRY(row != NULL ? opener->open(opener, step, path, &ev, &source, &ignored) : KL_E_TOO_LARGE);
+    if (row == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    KL_TRY(opener->open(opener, step, path, &ev, &source, &ignored));
     source->n_first = step->n_slots;
     enum kl_rc rc = KL_OK;
     for (; rc == KL_OK && n < SAMPLE_ROWS && hits < SAMPLE_HITS; n++) {
@@ -135,7 +138,10 @@ static double sample_path(const struct kl_step *step, struct kl_access_path path
     path.backward = path.newest_likely = true;
     rc = rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK ? KL_E_DECLINED : rc;
     kl_arena_rewind(ev->arena, mark);
-    return rc == KL_E_END ? first : rc == KL_OK ? rows * (first + last) / 2 : -1;
+    if (rc == KL_E_END) {
+        return first;
+    }
+    return rc == KL_OK ? rows * (first + last) / 2 : -1;
 }
 
 /* Estimates by sampling how many rows of the table satisfy the step's fixed conditions, or returns -1 if that is
@@ -181,10 +187,15 @@ static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_
     const struct kl_val *given, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
     struct kl_eval ev = *outer;
     struct kl_val *vals = KL_ARENA_ARRAY(ev.arena, struct kl_val, query->n_output);
-    KL_TRY(vals != NULL ? KL_OK : KL_E_TOO_LARGE);
+    if (vals == NULL) {
+        return KL_E_TOO_LARGE;
+    }
     for (size_t i = 0; i < query->n_output; i++) {
         const struct kl_expr *e = query->output[i];
-        KL_TRY(e->flags & KL_EXPR_QUERY ? KL_E_DECLINED : kl_expr_eval(e, &ev, &vals[i], err));
+        if (e->flags & KL_EXPR_QUERY) {
+            return KL_E_DECLINED;
+        }
+        KL_TRY(kl_expr_eval(e, &ev, &vals[i], err));
     }
     return sink->row(sink, vals, err);
 }
@@ -199,9 +210,13 @@ static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals
         for (size_t i = 0; i < c->list->n_slots; i++) {
             c->row[i] = vals[c->list->slots[i]];
         }
-        c->found += table->path->pk != NULL                                    ? 1
-                    : opener->count(opener, table, table->path, &c->ev, &rows) ? (double)rows
-                                                                               : c->uncounted;
+        if (table->path->pk != NULL) {
+            c->found += 1;
+        } else if (opener->count(opener, table, table->path, &c->ev, &rows)) {
+            c->found += (double)rows;
+        } else {
+            c->found += c->uncounted;
+        }
     }
     return c->n < LIST_MOST ? KL_OK : KL_E_END;
 }
@@ -284,11 +299,14 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
         s.read = (double)run->whole_rows;
     } else if (!step->is_tied || (step->first == 0 && runs.has_values)) {
         s.read = (double)count_path(step, run, path, p->ev);
+    } else if (path->pk != NULL || path->score >= KL_SCORE_UNIQUE) {
+        s.read = 1;
+    } else if (path->score >= KL_SCORE_EQUAL) {
+        s.read = matches(step, size, size, runs.outer_rows);
+    } else if (path->score >= KL_SCORE_RANGE) {
+        s.read = size * SHARE;
     } else {
-        s.read = path->pk != NULL || path->score >= KL_SCORE_UNIQUE ? 1
-                 : path->score >= KL_SCORE_EQUAL                    ? matches(step, size, size, runs.outer_rows)
-                 : path->score >= KL_SCORE_RANGE                    ? size * SHARE
-                                                                    : size;
+        s.read = size;
     }
     double fixed = step->is_tied ? sample_step(p, step, run, &step->whole, (double)run->whole_rows)
                                  : sample_step(p, step, run, path, s.read);
@@ -327,9 +345,11 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
     double among = q.rows;
     if (step->list != NULL) {
         const struct list_size *counted = find_list(p, step);
-        q.rows = step->list->kind == KL_LIST_CELLS ? (double)step->query->n_output / step->list->width
-                 : counted != NULL                 ? counted->rows
-                                                   : ARRAY_ROWS;
+        if (step->list->kind == KL_LIST_CELLS) {
+            q.rows = (double)step->query->n_output / step->list->width;
+        } else {
+            q.rows = counted != NULL ? counted->rows : ARRAY_ROWS;
+        }
         among = counted != NULL ? counted->among : KL_MAX(q.rows, LIST_AMONG);
     }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
@@ -362,7 +382,10 @@ static double price_expr(struct pricing *p, const struct kl_expr *e, double time
     }
     struct kl_query_price all = price_best(p, q->select, (struct runs){1, 1, false, exists});
     *once += all.hoped + all.rows * KEEP_PRICE;
-    return price + times * (q->n_left == 0 ? 0 : q->is_set ? 1 : all.rows / 2);
+    if (q->n_left == 0) {
+        return price;
+    }
+    return price + times * (q->is_set ? 1 : all.rows / 2);
 }
 
 static double count_of(struct pricing *p, const struct kl_expr *e, double otherwise) {
@@ -415,7 +438,12 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
     price += price_expr(p, sel->filter, runs.times * rows, at.outer_rows, &once);
     bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
     price += gathers ? runs.times * rows * SORT_PRICE : 0;
-    double out = sel->stages != NULL ? KL_MAX(rows * SHARE, 1) : sel->n_aggs > 0 ? 1 : rows;
+    double out = rows;
+    if (sel->stages != NULL) {
+        out = KL_MAX(rows * SHARE, 1);
+    } else if (sel->n_aggs > 0) {
+        out = 1;
+    }
     /* If the first step delivers rows in group order, groups are emitted one at a time. */
     bool groups_flow = sel->stages != NULL && sel->stages->grouped && sel->stages->n_windows == 0 &&
                        (sel->n_order == 0 ? sel->n_order_asked : sel->n_presorted) > 0;

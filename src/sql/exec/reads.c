@@ -65,9 +65,13 @@ void kl_reads_locate(
     for (size_t i = 0; i < s->n_cols; i++) {
         *ret_key = kl_reads__add_to_key(*ret_key, &vals[s->cols[i]]);
     }
-    *ret_at = s->range_col == KL_READ_NO_RANGE ? 0
-              : s->range_col == KL_COL_SEQ     ? kl_value_order(&seq_val)
-                                               : kl_value_order(&vals[s->range_col]);
+    if (s->range_col == KL_READ_NO_RANGE) {
+        *ret_at = 0;
+    } else if (s->range_col == KL_COL_SEQ) {
+        *ret_at = kl_value_order(&seq_val);
+    } else {
+        *ret_at = kl_value_order(&vals[s->range_col]);
+    }
 }
 
 /* ---- comparing reads ---- */
@@ -91,7 +95,10 @@ static int compare_keys(const struct kl_read *a, const struct kl_read *b) {
 
 int kl_reads_cmp(const struct kl_read *a, const struct kl_read *b) {
     int c = compare_keys(a, b);
-    return c != 0 ? c : a->lo != b->lo ? compare_numbers(a->lo, b->lo) : compare_numbers(a->hi, b->hi);
+    if (c != 0) {
+        return c;
+    }
+    return a->lo != b->lo ? compare_numbers(a->lo, b->lo) : compare_numbers(a->hi, b->hi);
 }
 
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b) {

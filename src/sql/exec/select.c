@@ -138,9 +138,13 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
 
 /* Fills slots [from, to) of the current row, if the source fills slots lazily. */
 static enum kl_rc fill(struct run *r, size_t from, size_t to, struct kl_err *err) {
-    return !r->staged || from >= to ? KL_OK
-           : r->batches != NULL     ? kl_batch_reader_fill(r->batches, from, to, err)
-                                    : r->src->fill(r->src, from, to, r->row, err);
+    if (!r->staged || from >= to) {
+        return KL_OK;
+    }
+    if (r->batches != NULL) {
+        return kl_batch_reader_fill(r->batches, from, to, err);
+    }
+    return r->src->fill(r->src, from, to, r->row, err);
 }
 
 static enum kl_rc project(struct run *r, struct kl_err *err) {
@@ -316,8 +320,11 @@ static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struc
     for (size_t i = 0; may && i < r->sel->n_aggs; i++) {
         may = kl_agg_counts_rows(&r->sel->aggs[i]);
     }
-    KL_TRY(may ? r->src->skip(r->src, UINT64_MAX, &n, err) : KL_OK);
-    for (size_t i = 0; may && i < r->sel->n_aggs; i++) {
+    if (!may) {
+        return KL_OK;
+    }
+    KL_TRY(r->src->skip(r->src, UINT64_MAX, &n, err));
+    for (size_t i = 0; i < r->sel->n_aggs; i++) {
         states[i].count = n;
     }
     return KL_OK;
@@ -332,11 +339,18 @@ static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_er
         rc = kl_agg__add(a, states, err);
         rc = rc == KL_OK && r->batches != NULL && takes_batches ? add_batches(r, a, states, err) : rc;
     }
-    KL_TRY(rc == KL_E_END ? kl_agg__finish(a, states, r->row + r->sel->n_slots, err) : rc);
-    bool wanted = r->limit > 0 && r->offset == 0;
-    KL_TRY(wanted ? project(r, err) : KL_OK);
+    if (rc != KL_E_END) {
+        return rc;
+    }
+    KL_TRY(kl_agg__finish(a, states, r->row + r->sel->n_slots, err));
+    bool has_row = r->limit > 0 && r->offset == 0;
+    if (has_row) {
+        KL_TRY(project(r, err));
+    }
     KL_TRY(begin(r, err));
-    KL_TRY(wanted ? send(r, r->out, err) : KL_OK);
+    if (has_row) {
+        KL_TRY(send(r, r->out, err));
+    }
     r->sink->end(r->sink, r->sent);
     return KL_OK;
 }
@@ -398,7 +412,13 @@ static enum kl_rc run_shape(struct run *r, struct kl_err *err) {
     if (r->staged) {
         r->src->n_first = sel->n_filter_slots;
     }
-    return sel->stages != NULL ? run_stages(r, err) : sel->n_aggs > 0 ? run_aggregates(r, err) : run_rows(r, err);
+    if (sel->stages != NULL) {
+        return run_stages(r, err);
+    }
+    if (sel->n_aggs > 0) {
+        return run_aggregates(r, err);
+    }
+    return run_rows(r, err);
 }
 
 enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,

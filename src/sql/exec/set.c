@@ -96,7 +96,9 @@ static enum kl_rc read_rows(
         if (row[set->width].i < in->unseen_seq && (q->key == NULL || !row[q->key_slot].null)) {
             KL_TRY(kl_expr_test_row(q->fixed, &ev, &meets, err));
         }
-        KL_TRY(meets ? add_row(s, set, &cap, row) : KL_OK);
+        if (meets) {
+            KL_TRY(add_row(s, set, &cap, row));
+        }
         kl_arena_rewind(ev.arena, mark);
     }
     return KL_E_TOO_LARGE;

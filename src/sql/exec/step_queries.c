@@ -76,7 +76,9 @@ static enum kl_rc keep_shared_row(struct kl_sink *sink, const struct kl_val *val
 /* Sends the rows of a shared WITH item to the sink, running and materializing its query on first use. */
 static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
     struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
-    KL_TRY(run != NULL ? KL_OK : kl_sql__no_room(err));
+    if (run == NULL) {
+        return kl_sql__no_room(err);
+    }
     if (!run->stats.is_kept) {
         kl_kept_clear(&run->kept); /* an abandoned join order may have left partial rows */
         q->sink.row = keep_shared_row;
@@ -122,7 +124,9 @@ static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals,
             KL_TRY(kl_expr_eval(q->step->list->next, &ev, &next, err));
             direction = n > 1 ? direction : (next.i > at[0].i) - (next.i < at[0].i);
         }
-        KL_TRY(direction != 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "step size cannot equal zero"));
+        if (direction == 0) {
+            return kl_fail(err, KL_E_EXEC, "step size cannot equal zero");
+        }
         if (direction > 0 ? at[0].i > at[1].i : at[0].i < at[1].i) {
             break;
         }
@@ -138,7 +142,9 @@ static enum kl_rc json_cell(
     struct kl_slice json, struct kl_type type, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     enum kl_json_kind kind = type.id == KL_T_TEXT ? kl_json_kind(json) : KL_JSON_NONE;
     struct kl_slice text = kl_slice_trim(json);
-    KL_TRY(kind == KL_JSON_STRING ? kl_json_unquote(json, arena, &text, err) : KL_OK);
+    if (kind == KL_JSON_STRING) {
+        KL_TRY(kl_json_unquote(json, arena, &text, err));
+    }
     *ret = kind == KL_JSON_NULL ? kl_val_null(type.id) : kl_val_str(type.id, text);
     return KL_OK;
 }
@@ -177,7 +183,9 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
     struct kl_val *row = KL_ARENA_ARRAY(q->ev->arena, struct kl_val, list->width + 1);
     bool has_arrays = list->kind == KL_LIST_ARRAYS;
     size_t n = has_arrays ? 0 : q->step->query->n_output / list->width;
-    KL_TRY(arrays != NULL && row != NULL ? KL_OK : kl_sql__no_room(err));
+    if (arrays == NULL || row == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (size_t c = 0; has_arrays && c < list->width; c++) {
         if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
             return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
@@ -224,7 +232,10 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
     bool is_new;
     KL_TRY(find_row(q, vals, &count, &is_new, err));
     bool has_partner = *count > 0, is_distinct = q->step->is_distinct;
-    bool passes = q->step->operation == KL_SET_INTERSECT ? has_partner : is_distinct ? is_new : !has_partner;
+    bool passes = has_partner;
+    if (q->step->operation != KL_SET_INTERSECT) {
+        passes = is_distinct ? is_new : !has_partner;
+    }
     *count = is_distinct ? 0 : *count - has_partner;
     return passes ? q->to->row(q->to, vals, err) : KL_OK;
 }
@@ -243,7 +254,11 @@ static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struc
     struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     uint64_t *count;
     bool is_new = true;
-    KL_TRY(q->step->is_distinct ? find_row(q, vals, &count, &is_new, err) : kl_eval_spend(q->ev, KL_PRICE_ROW));
+    if (q->step->is_distinct) {
+        KL_TRY(find_row(q, vals, &count, &is_new, err));
+    } else {
+        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+    }
     return !is_new || kl_kept_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
 }
 
@@ -279,9 +294,13 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     enum kl_list_kind list = step->list != NULL ? step->list->kind : KL_LIST_CELLS;
     bool keeps_rows = step->is_recursive || step->operation != KL_SET_UNION;
-    struct queries q = {.sink = kl_joins__sink(list < KL_LIST_SERIES    ? spread_list
-                                               : list == KL_LIST_SERIES ? spread_series
-                                                                        : spread_json),
+    struct kl_sink expander = kl_joins__sink(spread_list);
+    if (list == KL_LIST_SERIES) {
+        expander.row = spread_series;
+    } else if (list > KL_LIST_SERIES) {
+        expander.row = spread_json;
+    }
+    struct queries q = {.sink = expander,
         .to = sink,
         .step = step,
         .ev = ev,
@@ -296,7 +315,11 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         kl_kept_init(&q.queue, ev->joins->arena.charge);
         q.seen =
             (struct kl_key_table){.arena = &q.queue.arena, .n_keys = step->n_slots, .entry_bytes = sizeof(uint64_t)};
-        rc = (step->is_recursive ? recurse : compare_sides)(&q, run, err);
+        if (step->is_recursive) {
+            rc = recurse(&q, run, err);
+        } else {
+            rc = compare_sides(&q, run, err);
+        }
         kl_kept_deinit(&q.queue);
     }
     for (size_t i = 0; rc == KL_OK && !keeps_rows && i <= step->n_more; i++) {

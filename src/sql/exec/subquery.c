@@ -67,7 +67,9 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
     const struct kl_plan *p = ev->subqueries->plan;
     for (unsigned i = 0; i < p->n_subqueries; i++) {
         const struct kl_set *set;
-        KL_TRY(table == NULL || p->subqueries[i]->table->id == table->id ? kl_subquery_set(ev, i, &set, err) : KL_OK);
+        if (table == NULL || p->subqueries[i]->table->id == table->id) {
+            KL_TRY(kl_subquery_set(ev, i, &set, err));
+        }
     }
     return KL_OK;
 }
@@ -75,9 +77,13 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
 /* ---- computing the result row by row ---- */
 
 static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subquery *q) {
-    return q->kind == KL_SUBQUERY_EXISTS  ? kl_val_bool(false)
-           : q->kind == KL_SUBQUERY_COUNT ? kl_val_i64(0)
-                                          : kl_val_null(e->type.id);
+    if (q->kind == KL_SUBQUERY_EXISTS) {
+        return kl_val_bool(false);
+    }
+    if (q->kind == KL_SUBQUERY_COUNT) {
+        return kl_val_i64(0);
+    }
+    return kl_val_null(e->type.id);
 }
 
 /* Updates the result with the matching row in ev->row, where n is the number of earlier matches. Returns KL_E_END if
@@ -107,8 +113,11 @@ static enum kl_rc take_row(
 static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
     struct kl_val *answer, struct kl_err *err) {
     struct kl_val key = {0};
-    KL_TRY(q->key != NULL ? kl_expr_eval(q->key, ev, &key, err) : KL_OK);
-    size_t i = q->key == NULL ? 0 : key.null ? set->n : kl_set_find(set, q, &key);
+    size_t i = 0;
+    if (q->key != NULL) {
+        KL_TRY(kl_expr_eval(q->key, ev, &key, err));
+        i = key.null ? set->n : kl_set_find(set, q, &key);
+    }
     for (uint64_t n = 0; i < set->n; i++) {
         bool meets;
         ev->row = &set->rows[i * set->width];
@@ -117,7 +126,9 @@ static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q,
         }
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(kl_expr_test_row(q->rest, ev, &meets, err));
-        KL_TRY(meets ? take_row(q, n++, ev, answer, err) : KL_OK);
+        if (meets) {
+            KL_TRY(take_row(q, n++, ev, answer, err));
+        }
     }
     return KL_E_END;
 }
@@ -126,8 +137,11 @@ static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q,
 
 static enum kl_rc test_found(const struct kl_subquery *q, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     *ret = ev->row[q->entry_tells ? 0 : q->n_slots - 1].i < unseen_seq(ev->subqueries);
-    KL_TRY(*ret && !q->entry_tells ? kl_expr_test_row(q->fixed, ev, ret, err) : KL_OK);
-    return *ret && !q->entry_tells ? kl_expr_test_row(q->rest, ev, ret, err) : KL_OK;
+    if (!*ret || q->entry_tells) {
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_test_row(q->fixed, ev, ret, err));
+    return *ret ? kl_expr_test_row(q->rest, ev, ret, err) : KL_OK;
 }
 
 /* Computes the subquery's result from the rows of a source, and stores it in l->result. Returns KL_E_END on success. */
@@ -171,7 +185,10 @@ static enum kl_rc look_up(const struct kl_expr *e, struct kl_lookups *l, struct 
     for (size_t i = 0; args != NULL && i < ev->n_params; i++) {
         args = kl_val_dup(&l->arena, &ev->params[i], &args[i]) ? args : NULL;
     }
-    KL_TRY(args != NULL ? kl_eval_charge(ev, LOOKUP_STEPS, err) : kl_sql__no_room(err));
+    if (args == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(kl_eval_charge(ev, LOOKUP_STEPS, err));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(s->open(s, q, &q->lookup, q->entry_tells, ev, &source, err));
     enum kl_rc rc = ask_source(source, q, l, ev, err);
@@ -210,12 +227,18 @@ static enum kl_rc find_answer(const struct kl_expr *e, struct kl_eval *ev, struc
     struct kl_subqueries *s = ev->subqueries;
     const struct kl_subquery *q = s->plan->subqueries[e->index];
     if (known_set(s, e->index) == NULL) {
-        KL_TRY(s->open != NULL ? KL_OK : KL_E_AGAIN);
+        if (s->open == NULL) {
+            return KL_E_AGAIN;
+        }
         struct kl_lookups *l = lookups_of(s, e->index);
         bool repeated = is_repeated(l, ev);
-        KL_TRY(!repeated && l->n == l->next_try ? try_set(ev, e->index, l, err) : KL_OK);
+        if (!repeated && l->n == l->next_try) {
+            KL_TRY(try_set(ev, e->index, l, err));
+        }
         if (known_set(s, e->index) == NULL) {
-            KL_TRY(repeated ? KL_OK : look_up(e, l, ev, err));
+            if (!repeated) {
+                KL_TRY(look_up(e, l, ev, err));
+            }
             *ret = l->answer;
             return KL_OK;
         }
@@ -228,7 +251,12 @@ static enum kl_rc find_answer(const struct kl_expr *e, struct kl_eval *ev, struc
 enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val few[4], *args = e->n_args <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, e->n_args);
     struct kl_eval inner = *ev;
-    KL_TRY(ev->subqueries == NULL ? KL_E_AGAIN : args == NULL ? kl_sql__no_room(err) : KL_OK);
+    if (ev->subqueries == NULL) {
+        return KL_E_AGAIN;
+    }
+    if (args == NULL) {
+        return kl_sql__no_room(err);
+    }
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
     }

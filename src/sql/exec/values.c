@@ -35,9 +35,10 @@ enum kl_rc kl_sql__derive_row(
 
 static enum kl_rc check_count(const struct kl_val *vals, unsigned number, const char *what, struct kl_err *err) {
     const struct kl_val *v = number > 0 ? &vals[number - 1] : NULL;
-    return v && !v->null && kl_type_is_integer(v->type) && v->i < 0
-               ? kl_fail(err, KL_E_EXEC, "%s must not be negative", what)
-               : KL_OK;
+    if (v && !v->null && kl_type_is_integer(v->type) && v->i < 0) {
+        return kl_fail(err, KL_E_EXEC, "%s must not be negative", what);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_sql__check_counts(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err) {

@@ -63,12 +63,17 @@ static size_t moved(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : 
 /* Computes the frame of the current row as the range [*ret_from, *ret_to). */
 static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
     const struct kl_frame_bound *start = &p->w->start, *end = &p->w->end;
-    size_t from = start->kind == KL_FRAME_ROWS    ? moved(p->at, start->rows)
-                  : start->kind == KL_FRAME_PEERS ? p->peers
-                                                  : 0;
-    size_t to = end->kind == KL_FRAME_ROWS    ? moved(p->at + 1, end->rows)
-                : end->kind == KL_FRAME_PEERS ? p->beyond
-                                              : p->n;
+    size_t from = 0, to = p->n;
+    if (start->kind == KL_FRAME_ROWS) {
+        from = moved(p->at, start->rows);
+    } else if (start->kind == KL_FRAME_PEERS) {
+        from = p->peers;
+    }
+    if (end->kind == KL_FRAME_ROWS) {
+        to = moved(p->at + 1, end->rows);
+    } else if (end->kind == KL_FRAME_PEERS) {
+        to = p->beyond;
+    }
     depend_on(p, to);
     *ret_to = KL_MIN(to, p->n);
     *ret_from = KL_MIN(from, *ret_to);
@@ -170,8 +175,10 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
     case KL_WINDOW_FIRST_VALUE:
     case KL_WINDOW_LAST_VALUE:
         find_frame(p, &from, &to);
-        return from < to ? value_at(p, p->w->call.arg, p->w->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err)
-                         : KL_OK;
+        if (from >= to) {
+            return KL_OK;
+        }
+        return value_at(p, p->w->call.arg, p->w->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err);
     }
     KL_UNREACHABLE();
 }
@@ -232,7 +239,9 @@ static enum kl_rc sort_rows(
     struct kl_eval *ev = s->in.ev;
     struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n_settled * w->n_keys);
     bool in_order = true;
-    KL_TRY(keys != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+    if (keys == NULL) {
+        return kl_agg__full(&s->kept, err);
+    }
     for (size_t i = 0; i < s->n_settled; i++, keys += w->n_keys) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         look_at(s, i);
@@ -240,7 +249,9 @@ static enum kl_rc sort_rows(
         for (size_t k = 0; k < w->n_keys; k++) {
             struct kl_val v;
             KL_TRY(kl_expr_eval(w->keys[k].expr, ev, &v, err));
-            KL_TRY(kl_val_dup(&s->kept.arena, &v, &keys[k]) ? KL_OK : kl_agg__full(&s->kept, err));
+            if (!kl_val_dup(&s->kept.arena, &v, &keys[k])) {
+                return kl_agg__full(&s->kept, err);
+            }
         }
         kl_arena_rewind(ev->arena, mark);
         sorted[i] = (struct kl_order_item){keys, i};
@@ -259,10 +270,14 @@ static enum kl_rc sort_rows(
 static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
     const struct kl_stages *stages = s->in.sel->stages;
     struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct kl_order_item, s->n_settled);
-    KL_TRY(sorted != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+    if (sorted == NULL) {
+        return kl_agg__full(&s->kept, err);
+    }
     s->n_ready = s->n_settled;
     for (size_t i = 0; i < stages->n_windows; i++) {
-        KL_TRY(stages->windows[i].same_keys ? KL_OK : sort_rows(s, &stages->windows[i], sorted, err));
+        if (!stages->windows[i].same_keys) {
+            KL_TRY(sort_rows(s, &stages->windows[i], sorted, err));
+        }
         KL_TRY(run_window(s, &stages->windows[i], sorted, err));
     }
     return KL_OK;
@@ -283,7 +298,9 @@ static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *
         }
         KL_GROW(s->rows, s->cap, s->n + 1);
         s->rows[s->n] = kl_agg__keep(&room, &s->kept.arena, row, s->in.width);
-        KL_TRY(s->rows[s->n++] != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+        if (s->rows[s->n++] == NULL) {
+            return kl_agg__full(&s->kept, err);
+        }
     }
     memcpy(s->last, row, s->in.width * sizeof(*row));
     return KL_OK;
@@ -308,7 +325,10 @@ static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     }
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_val *last = KL_ARENA_ARRAY(arena, struct kl_val, 2 * n_keys), *other = last + n_keys;
-    KL_TRY(last != NULL ? eval_tie_keys(s, s->n - 1, last, err) : kl_sql__no_room(err));
+    if (last == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(eval_tie_keys(s, s->n - 1, last, err));
     for (; s->n_settled > before; s->n_settled--) {
         KL_TRY(eval_tie_keys(s, s->n_settled - 1, other, err));
         if (kl_order_compare(s->tie_keys, n_keys, other, last) != 0) {

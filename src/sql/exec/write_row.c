@@ -9,10 +9,11 @@ static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, st
     any.dim = 0;
     KL_TRY(kl_val_cast(&given, any, KL_CAST_ASSIGN, ev->arena, v, err));
     size_t dim = v->len / sizeof(float);
-    return v->null || c->type.dim == 0 || dim == c->type.dim
-               ? KL_OK
-               : kl_fail(err, KL_E_TYPE, "Embedding dimension mismatch for column '%s': expected %u, got %zu", c->name,
-                     (unsigned)c->type.dim, dim);
+    if (!v->null && c->type.dim != 0 && dim != c->type.dim) {
+        return kl_fail(err, KL_E_TYPE, "Embedding dimension mismatch for column '%s': expected %u, got %zu", c->name,
+            (unsigned)c->type.dim, dim);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {

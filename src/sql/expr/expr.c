@@ -27,10 +27,6 @@ bool kl_expr_volatile(const struct kl_expr *e) { return e->flags & KL_EXPR_VOLAT
 
 /* ---- nodes ---- */
 
-static enum kl_rc too_deep(struct kl_err *err) {
-    return kl_fail(err, KL_E_INVALID_SQL, "the expression is nested too deeply (at most %d levels)", KL_EXPR_MAX_DEPTH);
-}
-
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
@@ -67,7 +63,8 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     /* Casts do not count toward the nesting limit, because the builder inserts them implicitly. */
     e->depth = (uint16_t)(deepest + (kind != KL_EXPR_KIND_CAST));
     if (e->depth > KL_EXPR_MAX_DEPTH || b->depth > KL_EXPR_MAX_DEPTH) {
-        return too_deep(err);
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "the expression is nested too deeply (at most %d levels)", KL_EXPR_MAX_DEPTH);
     }
     *ret = e;
     return KL_OK;

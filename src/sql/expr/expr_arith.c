@@ -110,7 +110,16 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
     return t;
 }
 
-static int int_rank(uint8_t id) { return id == KL_T_SMALLINT ? 1 : id == KL_T_INT ? 2 : 3; }
+static int int_rank(uint8_t id) {
+    switch (id) {
+    case KL_T_SMALLINT:
+        return 1;
+    case KL_T_INT:
+        return 2;
+    default:
+        return 3;
+    }
+}
 
 /* Selects the result type and evaluation function of a binary operator on numbers. Returns false for % on
  * floating-point operands, which is not defined. */

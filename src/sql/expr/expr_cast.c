@@ -48,11 +48,6 @@ static enum kl_rc eval_relabel(const struct kl_expr *e, struct kl_eval *ev, stru
     return KL_OK;
 }
 
-static enum kl_rc bad_number(struct kl_slice s, struct kl_err *err) {
-    int shown = (int)KL_MIN(s.len, (size_t)120);
-    return kl_fail(err, KL_E_TYPE, "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
-}
-
 /* Converts an integer, decimal or string to a decimal with the value's own scale. */
 static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
     if (kl_type_is_integer(v->type)) {
@@ -64,7 +59,8 @@ static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct 
         uint8_t scale, precision;
         struct kl_slice s = kl_slice_trim(kl_val_slice(v));
         if (kl_dec_parse(s, &unscaled, &scale, &precision) != KL_OK) {
-            return bad_number(s, err);
+            int shown = (int)KL_MIN(s.len, (size_t)120);
+            return kl_fail(err, KL_E_TYPE, "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
         }
         *ret = kl_val_decimal(unscaled, scale);
     }
@@ -161,7 +157,18 @@ static bool same_type(struct kl_type a, struct kl_type b) {
            (a.id != KL_T_EMBEDDING || a.dim == b.dim);
 }
 
-static int int_rank(uint8_t id) { return id == KL_T_SMALLINT ? 1 : id == KL_T_INT ? 2 : id == KL_T_BIGINT ? 3 : 0; }
+static int int_rank(uint8_t id) {
+    switch (id) {
+    case KL_T_SMALLINT:
+        return 1;
+    case KL_T_INT:
+        return 2;
+    case KL_T_BIGINT:
+        return 3;
+    default:
+        return 0;
+    }
+}
 
 static bool relabels(struct kl_type from, struct kl_type to) {
     if (int_rank(from.id) && int_rank(to.id)) {

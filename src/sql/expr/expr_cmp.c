@@ -169,13 +169,10 @@ static bool compares_moments(const struct kl_expr *l, const struct kl_expr *r) {
            (is_of_row(l) ? r : l)->flags & KL_EXPR_STATEMENT;
 }
 
-static bool same_bytes(const struct kl_val *a, const struct kl_val *b) {
-    return a->len == b->len && (a->len == 0 || memcmp(a->s, b->s, a->len) == 0);
-}
-
 static enum kl_rc eval_bytes_eq(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
-    *ret = kl_val_bool(same_bytes(&a, &b) == (e->op == KL_OP_EQ));
+    bool equal = a.len == b.len && (a.len == 0 || memcmp(a.s, b.s, a.len) == 0);
+    *ret = kl_val_bool(equal == (e->op == KL_OP_EQ));
     return KL_OK;
 }
 

@@ -157,12 +157,17 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
 static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-    KL_TRY(each ? KL_OK : kl_sql__no_room(err));
+    if (!each) {
+        return kl_sql__no_room(err);
+    }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__compare(b, negate ? KL_OP_NE : KL_OP_EQ, arg, list[i], position, &each[i], err));
     }
     *ret = each[0];
-    return n > 1 ? kl_expr_logic(b, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, position, ret, err) : KL_OK;
+    if (n > 1) {
+        return kl_expr_logic(b, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, position, ret, err);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,

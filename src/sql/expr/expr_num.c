@@ -301,9 +301,14 @@ enum kl_rc kl_expr__dec_round(
     int drop = a.scale - scale;
     u128 unit = drop > DIGITS ? 0 : pow10_of(drop);
     u128 q = unit ? m / unit : 0, rem = unit ? m % unit : m;
-    bool up = how == KL_DEC_NEAREST ? unit && rem >= unit - rem
-              : how == KL_DEC_CEIL  ? !negative && rem
-                                    : how == KL_DEC_FLOOR && negative && rem;
+    bool up = false;
+    if (how == KL_DEC_NEAREST) {
+        up = unit && rem >= unit - rem;
+    } else if (how == KL_DEC_CEIL) {
+        up = !negative && rem;
+    } else if (how == KL_DEC_FLOOR) {
+        up = negative && rem;
+    }
     q += up;
     int shown = KL_MAX(scale, 0);
     if (q == 0) {

@@ -139,7 +139,11 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
         return;
     case KL_EXPR_KIND_GIVEN:
     case KL_EXPR_KIND_QUERY:
-        s->print != NULL ? s->print(s->ctx, e, out) : kl_buf_puts(out, "(of another query)");
+        if (s->print != NULL) {
+            s->print(s->ctx, e, out);
+        } else {
+            kl_buf_puts(out, "(of another query)");
+        }
         return;
     case KL_EXPR_KIND_SUBQUERY:
         kl_buf_puts(out, "(subquery)");

@@ -29,7 +29,12 @@ static enum kl_rc eval_regex(const struct kl_expr *e, struct kl_eval *ev, struct
 
 enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err) {
-    unsigned op = fold ? negate ? KL_OP_NOT_IREGEX : KL_OP_IREGEX : negate ? KL_OP_NOT_REGEX : KL_OP_REGEX;
+    unsigned op;
+    if (fold) {
+        op = negate ? KL_OP_NOT_IREGEX : KL_OP_IREGEX;
+    } else {
+        op = negate ? KL_OP_NOT_REGEX : KL_OP_REGEX;
+    }
     struct kl_expr *args[2] = {l, r}, *e;
     KL_TRY(kl_expr__want_text(b, op, args, position, err));
     /* Detect an unsupported pattern now, so that another executor can run the statement. */

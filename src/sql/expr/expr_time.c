@@ -191,7 +191,10 @@ static char class_of(const struct kl_expr *e) {
     case KL_T_NULL:
         return '?';
     default:
-        return kl_type_is_integer(e->type.id) ? 'i' : kl_type_is_number(e->type.id) ? 'n' : '-';
+        if (kl_type_is_integer(e->type.id)) {
+            return 'i';
+        }
+        return kl_type_is_number(e->type.id) ? 'n' : '-';
     }
 }
 

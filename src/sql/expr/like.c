@@ -223,7 +223,12 @@ enum kl_rc kl_expr__want_text(
 
 enum kl_rc kl_expr_like(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *arg, struct kl_expr *pattern,
     struct kl_expr *escape, int position, struct kl_expr **ret, struct kl_err *err) {
-    unsigned op = fold ? negate ? KL_OP_NOT_ILIKE : KL_OP_ILIKE : negate ? KL_OP_NOT_LIKE : KL_OP_LIKE;
+    unsigned op;
+    if (fold) {
+        op = negate ? KL_OP_NOT_ILIKE : KL_OP_ILIKE;
+    } else {
+        op = negate ? KL_OP_NOT_LIKE : KL_OP_LIKE;
+    }
     struct kl_expr *args[3] = {arg, pattern, NULL}, *e;
     KL_TRY(kl_expr__want_text(b, op, args, position, err));
     if (escape) {

@@ -322,7 +322,12 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
         return kl_sql__no_room(err);
     }
     memcpy(args, given, n * sizeof(*args));
-    const char *what = f->name[0] == 'c' ? "COALESCE" : f->name[0] == 'g' ? "GREATEST" : "LEAST";
+    const char *what = "LEAST";
+    if (f->name[0] == 'c') {
+        what = "COALESCE";
+    } else if (f->name[0] == 'g') {
+        what = "GREATEST";
+    }
     struct kl_type type;
     KL_TRY(kl_expr__unify(b, args, n, what, position, &type, err));
     if (f->name[0] != 'c' && !kl_expr__cmp_fn(type, type)) {
@@ -490,9 +495,10 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
     }
     for (size_t i = 0; i < KL_LEN(specials); i++) {
         if (kl_slice_eq_str(name, specials[i].func.name)) {
-            return n < specials[i].least || n > specials[i].most
-                       ? no_function(name, args, n, position, err)
-                       : specials[i].build(b, &specials[i].func, args, n, position, ret, err);
+            if (n < specials[i].least || n > specials[i].most) {
+                return no_function(name, args, n, position, err);
+            }
+            return specials[i].build(b, &specials[i].func, args, n, position, ret, err);
         }
     }
     bool known = false;
@@ -515,6 +521,8 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
         }
         return call_node(b, f, args, n, position, ret, err);
     }
-    return known ? no_function(name, args, n, position, err)
-                 : kl_fail_at(err, KL_E_UNSUPPORTED, position, "the function %.*s() has no native form", KL_FMT(name));
+    if (known) {
+        return no_function(name, args, n, position, err);
+    }
+    return kl_fail_at(err, KL_E_UNSUPPORTED, position, "the function %.*s() has no native form", KL_FMT(name));
 }

@@ -20,9 +20,13 @@ enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
     const struct kl_session *s = caller(ev);
-    *ret = kl_val_text(s == NULL                    ? KL_S("anon")
-                       : kl_auth_passes_policies(s) ? KL_S("service_role")
-                                                    : KL_S("authenticated"));
+    if (s == NULL) {
+        *ret = kl_val_text(KL_S("anon"));
+    } else if (kl_auth_passes_policies(s)) {
+        *ret = kl_val_text(KL_S("service_role"));
+    } else {
+        *ret = kl_val_text(KL_S("authenticated"));
+    }
     return KL_OK;
 }
 
@@ -39,7 +43,9 @@ enum kl_rc kl_func__auth_jwt(KL_FUNC_ARGS) {
 static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice json = kl_json_member(claims_of(ev), name);
     if (json.ptr != NULL && !kl_slice_eq_str(json, "null")) {
-        KL_TRY(json.ptr[0] == '"' ? kl_json_unquote(json, ev->arena, &json, err) : KL_OK);
+        if (json.ptr[0] == '"') {
+            KL_TRY(kl_json_unquote(json, ev->arena, &json, err));
+        }
         *ret = kl_val_text(json);
     }
     return KL_OK;
@@ -82,7 +88,10 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");
     }
     struct kl_slice name = kl_val_slice(&args[0]);
-    struct kl_slice value = args[1].null ? KL_SLICE_NONE : args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
+    struct kl_slice value = KL_SLICE_NONE;
+    if (!args[1].null) {
+        value = args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
+    }
     KL_TRY(kl_settings_keep_read_only(settings, name, value, err));
     KL_TRY(kl_settings_set(
         settings, name, value, !args[2].null && args[2].b ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));

@@ -7,9 +7,10 @@
 
 static enum kl_rc digest(
     struct kl_slice s, const EVP_MD *md, unsigned char *out, unsigned *ret_len, struct kl_err *err) {
-    return md && EVP_Digest(s.ptr ? s.ptr : "", s.len, out, ret_len, md, NULL) == 1
-               ? KL_OK
-               : kl_fail(err, KL_E_EXEC, "the digest is not available");
+    if (!md || EVP_Digest(s.ptr ? s.ptr : "", s.len, out, ret_len, md, NULL) != 1) {
+        return kl_fail(err, KL_E_EXEC, "the digest is not available");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
@@ -155,19 +156,22 @@ enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
     ok = hex || base64 ? put_from_text(&out, kl_val_slice(&args[0]), hex) : put_unescaped(&out, kl_val_slice(&args[0]));
     if (!ok) {
         kl_buf_deinit(&out);
-        return kl_fail(err, KL_E_TYPE,
-            hex      ? "invalid hexadecimal data"
-            : base64 ? "invalid base64 end sequence"
-                     : "invalid input syntax for type bytes");
+        if (hex) {
+            return kl_fail(err, KL_E_TYPE, "invalid hexadecimal data");
+        }
+        if (base64) {
+            return kl_fail(err, KL_E_TYPE, "invalid base64 end sequence");
+        }
+        return kl_fail(err, KL_E_TYPE, "invalid input syntax for type bytes");
     }
     return kl_func__take(ev, &out, KL_T_BYTES, ret, err);
 }
 
 static enum kl_rc want_utf8(const struct kl_val *name, struct kl_err *err) {
-    return named(name, "utf8") || named(name, "utf-8")
-               ? KL_OK
-               : kl_fail(
-                     err, KL_E_EXEC, "the encoding \"%.*s\" is not available", (int)KL_MIN(name->len, 64u), name->s);
+    if (named(name, "utf8") || named(name, "utf-8")) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_EXEC, "the encoding \"%.*s\" is not available", (int)KL_MIN(name->len, 64u), name->s);
 }
 
 enum kl_rc kl_func__convert_from(KL_FUNC_ARGS) {
@@ -189,9 +193,10 @@ enum kl_rc kl_func__convert_to(KL_FUNC_ARGS) {
 /* ---- single bytes and substrings ---- */
 
 static enum kl_rc check_index(const struct kl_val *v, int64_t i, struct kl_err *err) {
-    return i >= 0 && i < (int64_t)v->len
-               ? KL_OK
-               : kl_fail(err, KL_E_EXEC, "index %lld out of valid range, 0..%lld", (long long)i, (long long)v->len - 1);
+    if (i < 0 || i >= (int64_t)v->len) {
+        return kl_fail(err, KL_E_EXEC, "index %lld out of valid range, 0..%lld", (long long)i, (long long)v->len - 1);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_func__get_byte(KL_FUNC_ARGS) {
@@ -229,7 +234,11 @@ enum kl_rc kl_func__substr_bytes(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__position_bytes(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), what = kl_val_slice(&args[1]);
-    const char *at = what.len == 0 ? s.ptr : s.len ? memmem(s.ptr, s.len, what.ptr, what.len) : NULL;
-    *ret = kl_val_int(KL_T_INT, what.len == 0 ? 1 : at ? at - s.ptr + 1 : 0);
+    if (what.len == 0) {
+        *ret = kl_val_int(KL_T_INT, 1);
+        return KL_OK;
+    }
+    const char *at = s.len ? memmem(s.ptr, s.len, what.ptr, what.len) : NULL;
+    *ret = kl_val_int(KL_T_INT, at ? at - s.ptr + 1 : 0);
     return KL_OK;
 }

@@ -204,7 +204,11 @@ static void put_number(const struct token *t, int64_t v, int width, struct kl_bu
     kl_buf_append(out, at, (size_t)(end - at));
     if (t->ordinal) {
         int64_t last = v % 10, tens = v / 10 % 10;
-        const char *th = tens == 1 ? "th" : last == 1 ? "st" : last == 2 ? "nd" : last == 3 ? "rd" : "th";
+        const char *th = "th";
+        if (tens != 1 && last >= 1 && last <= 3) {
+            static const char *const suffixes[] = {"st", "nd", "rd"};
+            th = suffixes[last - 1];
+        }
         for (; *th; th++) {
             kl_buf_putc(out, (char)(t->upper_ordinal ? *th - 32 : *th));
         }
@@ -220,7 +224,10 @@ static void put_name(const struct token *t, const char *name, int width, struct 
         char c = name[n];
         bool upper = first >= 'A' && first <= 'Z' && (n == 0 || second < 'a');
         bool letter = (c | 32) >= 'a' && (c | 32) <= 'z';
-        kl_buf_putc(out, !letter ? c : (char)(upper ? c & ~32 : c | 32));
+        if (letter) {
+            c = (char)(upper ? c & ~32 : c | 32);
+        }
+        kl_buf_putc(out, c);
     }
     for (; t->fill && n < width; n++) {
         kl_buf_putc(out, ' ');
@@ -357,9 +364,10 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
  * function only if it is invalid for an interval. */
 static enum kl_rc put_zone(const struct token *t, uint8_t type, struct kl_buf *out, struct kl_err *err) {
     bool zoned = type == KL_T_DATETIME;
+    const char *name = t->word->text[0] == 'T' ? "UTC" : "utc";
     switch (t->word->pattern) {
     case P_TZ:
-        kl_buf_puts(out, !zoned ? "" : t->word->text[0] == 'T' ? "UTC" : "utc");
+        kl_buf_puts(out, zoned ? name : "");
         return KL_OK;
     case P_OF:
     case P_TZH:
@@ -450,7 +458,13 @@ static bool read_name(struct kl_slice *s, const char *const *names, size_t n, si
 
 /* Expands a year that has fewer than four digits to the year nearest to 2020, as PostgreSQL does. */
 static int64_t full_year(int64_t year, int digits) {
-    return digits >= 4 ? year : digits == 3 ? year + (year < 520 ? 2000 : 1000) : year < 70 ? year + 2000 : year + 1900;
+    if (digits >= 4) {
+        return year;
+    }
+    if (digits == 3) {
+        return year + (year < 520 ? 2000 : 1000);
+    }
+    return year + (year < 70 ? 2000 : 1900);
 }
 
 /* Parses the non-numeric input of a pattern: a month or day name, a Roman month, AM or PM, or the sign of TZH. Does
@@ -594,8 +608,9 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
             kl_err_hint(err, "Use the 24-hour clock, or give an hour between 1 and 12.");
             return rc;
         }
-        hour = hour % 12 + (f->half == 2 ? 12 : f->half == 1 ? 0 : hour == 12 ? 12 : 0);
-        hour = f->half == 0 ? f->hour % 24 : hour;
+        if (f->half != 0) {
+            hour = hour % 12 + (f->half == 2 ? 12 : 0);
+        }
     }
     if (hour > 23 || f->minute > 59 || f->second > 59 || f->seconds_of_day >= 86400 || f->year > 9999 ||
         (f->has_year && f->year < 1) || f->month > 12) {

@@ -167,9 +167,11 @@ static enum kl_rc time_us(const struct kl_val *args, int64_t *ret, struct kl_err
     double s = kl_expr__to_double(&args[2]);
     bool ok = h >= 0 && h <= 24 && m >= 0 && m <= 59 && s >= 0 && s <= 60;
     *ret = ok ? h * KL_US_PER_HOUR + m * KL_US_PER_MIN + (int64_t)rint(s * 1e6) : 0;
-    return ok && *ret <= KL_US_PER_DAY ? KL_OK
-                                       : kl_fail(err, KL_E_EXEC, "time field value out of range: %lld:%02lld:%02g",
-                                             (long long)h, (long long)m, s);
+    if (!ok || *ret > KL_US_PER_DAY) {
+        return kl_fail(
+            err, KL_E_EXEC, "time field value out of range: %lld:%02lld:%02g", (long long)h, (long long)m, s);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_func__make_time(KL_FUNC_ARGS) {
@@ -279,7 +281,10 @@ static struct kl_val overlap_of(const struct period *first, const struct period 
     if (first->open) {
         return kl_val_null(KL_T_BOOLEAN);
     }
-    return second->from < first->to ? kl_val_bool(true) : second->open ? kl_val_null(KL_T_BOOLEAN) : kl_val_bool(false);
+    if (second->from < first->to) {
+        return kl_val_bool(true);
+    }
+    return second->open ? kl_val_null(KL_T_BOOLEAN) : kl_val_bool(false);
 }
 
 enum kl_rc kl_func__overlaps(KL_FUNC_ARGS) {

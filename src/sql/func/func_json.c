@@ -147,10 +147,10 @@ enum kl_rc kl_func__json_has(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__check_json(const struct kl_val *v, struct kl_err *err) {
-    return v->type == KL_T_JSON || kl_json_valid(kl_val_slice(v))
-               ? KL_OK
-               : kl_fail(
-                     err, KL_E_TYPE, "invalid input syntax for type json: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
+    if (v->type == KL_T_JSON || kl_json_valid(kl_val_slice(v))) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_TYPE, "invalid input syntax for type json: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
 }
 
 /* ---- type and length ---- */

@@ -89,8 +89,10 @@ static enum kl_rc no_delete(struct kl_slice json, bool index, struct kl_err *err
     if (kind == KL_JSON_OBJECT && index) {
         return kl_fail(err, KL_E_EXEC, "cannot delete from object using integer index");
     }
-    return kind == KL_JSON_OBJECT || kind == KL_JSON_ARRAY ? KL_OK
-                                                           : kl_fail(err, KL_E_EXEC, "cannot delete from scalar");
+    if (kind != KL_JSON_OBJECT && kind != KL_JSON_ARRAY) {
+        return kl_fail(err, KL_E_EXEC, "cannot delete from scalar");
+    }
+    return KL_OK;
 }
 
 /* A change to the value at `path`: the value is replaced by *with, or deleted if `with` is NULL. If `create` is set, a
@@ -401,10 +403,6 @@ enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
     return finish(ev, &out, e->type.id, ret, err);
 }
 
-static void put_json_text(struct kl_buf *out, const struct kl_val *v) {
-    kl_buf_slice(out, v->null ? KL_S("null") : kl_val_slice(v));
-}
-
 /* Builds a JSON array from the arguments, or an object from alternating keys and values. If `is_encoded` is set, the
  * values are already JSON text and are copied unchanged. */
 static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool object, bool ready,
@@ -421,7 +419,9 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
     kl_buf_putc(&out, object ? '{' : '[');
     for (uint32_t i = 0; i < e->n_args && rc == KL_OK; i++) {
         bool is_key = object && i % 2 == 0;
-        kl_buf_puts(&out, i == 0 ? "" : object && !is_key ? ":" : ",");
+        if (i > 0) {
+            kl_buf_puts(&out, object && !is_key ? ":" : ",");
+        }
         if (is_key && args[i].null) {
             rc = kl_fail(err, KL_E_EXEC, "argument %u cannot be null", i + 1);
         } else if (is_key && args[i].type == KL_T_TEXT) {
@@ -431,7 +431,7 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
             kl_val_to_text(&args[i], &key);
             kl_json_str(&out, kl_buf_view(&key));
         } else if (ready) {
-            put_json_text(&out, &args[i]);
+            kl_buf_slice(&out, args[i].null ? KL_S("null") : kl_val_slice(&args[i]));
         } else {
             kl_func__put_json(&out, &args[i]);
         }

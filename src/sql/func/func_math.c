@@ -316,9 +316,13 @@ enum kl_rc kl_func__bit_not(KL_FUNC_ARGS) {
 enum kl_rc kl_func__shift_left(KL_FUNC_ARGS) {
     unsigned wide = e->type.id == KL_T_BIGINT ? 63 : 31;
     uint64_t v = (uint64_t)args[0].i << ((uint64_t)args[1].i & wide);
-    *ret = kl_val_int(e->type.id, e->type.id == KL_T_BIGINT ? (int64_t)v
-                                  : e->type.id == KL_T_INT  ? (int64_t)(int32_t)v
-                                                            : (int64_t)(int16_t)v);
+    if (e->type.id == KL_T_BIGINT) {
+        *ret = kl_val_int(KL_T_BIGINT, (int64_t)v);
+    } else if (e->type.id == KL_T_INT) {
+        *ret = kl_val_int(KL_T_INT, (int32_t)v);
+    } else {
+        *ret = kl_val_int(e->type.id, (int16_t)v);
+    }
     return KL_OK;
 }
 

@@ -137,9 +137,10 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
         return kl_fail(err, KL_E_EXEC, "a number format needs a 9 or 0 for \"TH\"");
     }
     t->sign_behind |= t->sign && t->sign_at == t->whole;
-    return t->whole + t->part > MAX_DIGITS
-               ? kl_fail(err, KL_E_EXEC, "a number format has at most %d digits", MAX_DIGITS)
-               : KL_OK;
+    if (t->whole + t->part > MAX_DIGITS) {
+        return kl_fail(err, KL_E_EXEC, "a number format has at most %d digits", MAX_DIGITS);
+    }
+    return KL_OK;
 }
 
 /* ---- converting the number to digits ---- */
@@ -196,9 +197,10 @@ static enum kl_rc take_name(double v, const struct template *t, struct digits *d
     d->whole = strlen(name);
     d->part = d->whole > t->whole ? t->part : 0; /* if the name does not fit, the fraction is also filled with # */
     memcpy(d->text, name, d->whole);
-    return t->ordinal && !t->point && !d->negative && d->whole <= t->whole
-               ? kl_fail(err, KL_E_EXEC, "\"%s\" is not a number", name)
-               : KL_OK;
+    if (t->ordinal && !t->point && !d->negative && d->whole <= t->whole) {
+        return kl_fail(err, KL_E_EXEC, "\"%s\" is not a number", name);
+    }
+    return KL_OK;
 }
 
 /* Converts a finite double to digits. The `part` fractional digits are reduced so that they do not exceed the precision
@@ -226,6 +228,14 @@ struct filler {
     bool signed_, begun, pointed, ended;
 };
 
+/* Appends `symbol` if `is_shown` is set. Otherwise appends a space in its place, unless the template has FM. */
+static void put_symbol(struct filler *f, bool is_shown, const char *symbol) {
+    const char *blank = f->t->trim ? "" : " ";
+    kl_buf_puts(f->out, is_shown ? symbol : blank);
+}
+
+/* Appends the leading sign or opening angle bracket, if the template calls for one. Only the first call has an
+ * effect. */
 static void put_sign(struct filler *f) {
     const struct template *t = f->t;
     if (f->signed_) {
@@ -237,9 +247,9 @@ static void put_sign(struct filler *f) {
             kl_buf_putc(f->out, f->d->negative ? '-' : '+');
         }
     } else if (t->angles) {
-        kl_buf_puts(f->out, f->d->negative ? "<" : t->trim ? "" : " ");
+        put_symbol(f, f->d->negative, "<");
     } else if (!t->own_sign || t->plus_only) {
-        kl_buf_puts(f->out, f->d->negative ? "-" : t->trim ? "" : " ");
+        put_symbol(f, f->d->negative, "-");
     }
 }
 
@@ -290,7 +300,7 @@ static void put_end(struct filler *f) {
     if (t->sign && t->sign_behind) {
         kl_buf_putc(f->out, f->d->negative ? '-' : '+');
     } else if (t->angles) {
-        kl_buf_puts(f->out, f->d->negative ? ">" : t->trim ? "" : " ");
+        put_symbol(f, f->d->negative, ">");
     }
 }
 
@@ -300,14 +310,18 @@ static void put_ordinal(struct filler *f, bool upper) {
         return;
     }
     char last = d->text[d->whole - 1], ten = d->whole > 1 ? d->text[d->whole - 2] : '0';
-    const char *end = ten == '1' ? "th" : last == '1' ? "st" : last == '2' ? "nd" : last == '3' ? "rd" : "th";
+    const char *end = "th";
+    if (ten != '1' && last >= '1' && last <= '3') {
+        static const char *const suffixes[] = {"st", "nd", "rd"};
+        end = suffixes[last - '1'];
+    }
     kl_buf_putc(f->out, (char)(upper ? end[0] - 32 : end[0]));
     kl_buf_putc(f->out, (char)(upper ? end[1] - 32 : end[1]));
 }
 
 /* Appends the output for one pattern or literal of the template. */
 static void put_item(struct filler *f, const struct item *item) {
-    bool negative = f->d->negative, trim = f->t->trim;
+    bool negative = f->d->negative;
     switch (item->pattern) {
     case NINE:
     case ZERO:
@@ -328,16 +342,16 @@ static void put_item(struct filler *f, const struct item *item) {
         }
         return;
     case GROUP:
-        kl_buf_puts(f->out, f->begun ? "," : trim ? "" : " ");
+        put_symbol(f, f->begun, ",");
         return;
     case CURRENCY:
         kl_buf_putc(f->out, ' ');
         return;
     case MINUS:
-        kl_buf_puts(f->out, negative ? "-" : trim ? "" : " ");
+        put_symbol(f, negative, "-");
         return;
     case PLUS:
-        kl_buf_puts(f->out, !negative ? "+" : trim ? "" : " ");
+        put_symbol(f, !negative, "+");
         return;
     case EITHER:
         kl_buf_putc(f->out, negative ? '-' : '+');

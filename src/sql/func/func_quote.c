@@ -186,7 +186,11 @@ static enum kl_rc put_directive(
         kl_func__put_plain(&text, v);
     }
     if (d->kind == 'L') {
-        v->null ? kl_buf_puts(&cell, "NULL") : put_literal(&cell, kl_buf_view(&text));
+        if (v->null) {
+            kl_buf_puts(&cell, "NULL");
+        } else {
+            put_literal(&cell, kl_buf_view(&text));
+        }
     } else if (d->kind == 'I') {
         kl_sql_quote_ident(kl_buf_view(&text), &cell);
     } else {

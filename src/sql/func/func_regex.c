@@ -26,8 +26,10 @@ static const struct kl_val *arg(const struct kl_expr *e, const struct kl_val *ar
 
 static enum kl_rc positive(const struct kl_val *v, int64_t least, const char *what, int64_t *ret, struct kl_err *err) {
     *ret = v ? v->i : 1;
-    return *ret >= least ? KL_OK
-                         : kl_fail(err, KL_E_EXEC, "invalid value for parameter \"%s\": %lld", what, (long long)*ret);
+    if (*ret < least) {
+        return kl_fail(err, KL_E_EXEC, "invalid value for parameter \"%s\": %lld", what, (long long)*ret);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc no_global(bool global, const char *func, struct kl_err *err) {
@@ -88,8 +90,10 @@ static enum kl_rc next(struct search *s, bool *ret, struct kl_err *err) {
  * participate in the match. */
 static struct kl_slice capture(const struct search *s, unsigned i) {
     const struct kl_regex_span *m = &s->m[i];
-    return i >= s->n || m->from < 0 ? KL_SLICE_NONE
-                                    : kl_slice((s->text.ptr ? s->text.ptr : "") + m->from, (size_t)(m->to - m->from));
+    if (i >= s->n || m->from < 0) {
+        return KL_SLICE_NONE;
+    }
+    return kl_slice((s->text.ptr ? s->text.ptr : "") + m->from, (size_t)(m->to - m->from));
 }
 
 static void give(struct kl_val *ret, struct kl_slice s) {
@@ -284,7 +288,11 @@ static void put_captures(const struct search *s, struct kl_buf *out) {
     for (unsigned i = first; i <= (s->n - 1); i++) {
         struct kl_slice c = capture(s, i);
         kl_buf_puts(out, i > first ? "," : "[");
-        c.ptr ? kl_json_str(out, c) : kl_buf_puts(out, "null");
+        if (c.ptr) {
+            kl_json_str(out, c);
+        } else {
+            kl_buf_puts(out, "null");
+        }
     }
     kl_buf_putc(out, ']');
 }

@@ -200,8 +200,10 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
         }
         s = kl_slice_from(s, one.len + (comma != NULL));
     }
-    return m->most_words && least >= m->most_words ? kl_fail(err, KL_E_EXEC, "MinWords should be less than MaxWords")
-                                                   : KL_OK;
+    if (m->most_words && least >= m->most_words) {
+        return kl_fail(err, KL_E_EXEC, "MinWords should be less than MaxWords");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, const struct kl_val *args, bool options,
@@ -210,7 +212,9 @@ static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, co
     struct kl_text_query *q;
     int lang;
     KL_TRY(language_of(language, &lang, err));
-    KL_TRY(options ? read_options(kl_val_slice(&args[2]), &marks, err) : KL_OK);
+    if (options) {
+        KL_TRY(read_options(kl_val_slice(&args[2]), &marks, err));
+    }
     KL_TRY(kl_text_query_stored(kl_val_slice(&args[1]), &q, err));
     return highlight(ev, q, lang, &args[0], &marks, ret, err);
 }

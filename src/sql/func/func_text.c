@@ -24,13 +24,21 @@ enum kl_rc kl_func__octet_length(KL_FUNC_ARGS) {
 }
 
 static const char *find(struct kl_slice s, struct kl_slice what) {
-    return what.len == 0 ? s.ptr : s.len == 0 ? NULL : memmem(s.ptr, s.len, what.ptr, what.len);
+    if (what.len == 0) {
+        return s.ptr;
+    }
+    return s.len == 0 ? NULL : memmem(s.ptr, s.len, what.ptr, what.len);
 }
 
 enum kl_rc kl_func__strpos(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), what = kl_val_slice(&args[1]);
     const char *at = find(s, what);
-    int64_t place = what.len == 0 ? 1 : at ? (int64_t)kl_utf8_len(kl_slice(s.ptr, (size_t)(at - s.ptr))) + 1 : 0;
+    int64_t place = 0;
+    if (what.len == 0) {
+        place = 1;
+    } else if (at) {
+        place = (int64_t)kl_utf8_len(kl_slice(s.ptr, (size_t)(at - s.ptr))) + 1;
+    }
     *ret = kl_val_int(KL_T_INT, place);
     return KL_OK;
 }

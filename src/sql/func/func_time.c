@@ -338,7 +338,18 @@ static const int64_t unit_us[U_TIMEZONE_M + 1] = {[U_US] = 1,
     [U_DAY] = KL_US_PER_DAY};
 
 static int years_of(enum unit unit) {
-    return unit == U_YEAR ? 1 : unit == U_DECADE ? 10 : unit == U_CENTURY ? 100 : unit == U_MILLENNIUM ? 1000 : 0;
+    switch (unit) {
+    case U_YEAR:
+        return 1;
+    case U_DECADE:
+        return 10;
+    case U_CENTURY:
+        return 100;
+    case U_MILLENNIUM:
+        return 1000;
+    default:
+        return 0;
+    }
 }
 
 /* Returns the first year of the decade, century or millennium that contains `year`. Decades start with a year that ends
@@ -386,7 +397,12 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
         } else if (unit_us[unit]) {
             iv.us = iv.us / unit_us[unit] * unit_us[unit];
         } else if (unit == U_MONTH || unit == U_QUARTER || years_of(unit)) {
-            int step = unit == U_MONTH ? 1 : unit == U_QUARTER ? 3 : 12 * years_of(unit);
+            int step = 12 * years_of(unit);
+            if (unit == U_MONTH) {
+                step = 1;
+            } else if (unit == U_QUARTER) {
+                step = 3;
+            }
             iv = (struct kl_interval){.months = iv.months / step * step};
         } else {
             return bad_unit(name, unit, KL_T_INTERVAL, err);

@@ -25,7 +25,9 @@ static enum kl_rc read_elements(
     struct kl_array a = {0};
     struct kl_val text;
     KL_TRY(kl_expr_eval(e->args[1], ev, &text, err));
-    KL_TRY(text.null ? KL_OK : kl_eval_charge(ev, text.len, err));
+    if (!text.null) {
+        KL_TRY(kl_eval_charge(ev, text.len, err));
+    }
     if (!text.null && !kl_sql__read_array(kl_val_slice(&text), ev->arena, &a)) {
         return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&text)));
     }
@@ -35,7 +37,9 @@ static enum kl_rc read_elements(
         struct kl_val element = a.vals[i];
         element.flags |= text.flags & KL_VAL_IGNORE_ZONE;
         ret->has_null |= element.null;
-        KL_TRY(element.null ? KL_OK : kl_val_cast(&element, type, KL_CAST_EXPLICIT, ev->arena, &a.vals[ret->n++], err));
+        if (!element.null) {
+            KL_TRY(kl_val_cast(&element, type, KL_CAST_EXPLICIT, ev->arena, &a.vals[ret->n++], err));
+        }
     }
     kl_expr_set__sort(ret);
     return KL_OK;
@@ -67,7 +71,10 @@ enum kl_rc kl_in_array_elements(
     struct kl_expr_set *set = kl_expr_set__find(ev, e->args[1]);
     if (set == NULL) {
         set = KL_ARENA_NEW(ev->arena, struct kl_expr_set);
-        KL_TRY(set != NULL ? read_elements(e, ev, set, err) : kl_sql__no_room(err));
+        if (set == NULL) {
+            return kl_sql__no_room(err);
+        }
+        KL_TRY(read_elements(e, ev, set, err));
         if (ev->sets != NULL) {
             set->next = *ev->sets;
             set = *ev->sets = copy_to_heap(set);

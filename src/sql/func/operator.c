@@ -51,7 +51,13 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
         return kl_expr_call(b, kl_slice_str(function), args, left ? 2 : 1, position, ret, err);
     }
     if (!left) {
-        op = op == KL_OP_SUB ? KL_OP_NEG : op == KL_OP_ADD ? KL_OP_PLUS : KL_OP_NONE;
+        if (op == KL_OP_SUB) {
+            op = KL_OP_NEG;
+        } else if (op == KL_OP_ADD) {
+            op = KL_OP_PLUS;
+        } else {
+            op = KL_OP_NONE;
+        }
     }
     if (op == KL_OP_SUB && left->type.id == KL_T_JSON) {
         /* HTTP clients send arrays as JSON */

@@ -20,7 +20,12 @@ static bool take_ending(struct kl_slice *name, const char *ending) {
 }
 
 bool kl_data_file_name(struct kl_slice path, struct kl_plan_file *ret) {
-    const char *packed = take_ending(&path, ".gz") ? ".gz" : take_ending(&path, ".zst") ? ".zst" : "";
+    const char *packed = "";
+    if (take_ending(&path, ".gz")) {
+        packed = ".gz";
+    } else if (take_ending(&path, ".zst")) {
+        packed = ".zst";
+    }
     for (size_t i = 0; i < KL_LEN(endings); i++) {
         if (take_ending(&path, endings[i].text)) {
             ret->ending = endings[i].text;

@@ -82,7 +82,13 @@ struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
     struct kl_table *t = NULL;
     while (t == NULL && *position <= n) {
         size_t i = (*position)++;
-        t = i == n ? p->table : p->kind == KL_PLAN_DUCK ? p->duck->scans[i].table : p->steps[i]->table;
+        if (i == n) {
+            t = p->table;
+        } else if (p->kind == KL_PLAN_DUCK) {
+            t = p->duck->scans[i].table;
+        } else {
+            t = p->steps[i]->table;
+        }
     }
     if (t == NULL && p->kind == KL_PLAN_SELECT && p->query != NULL) {
         /* The DuckDB fallback may read tables that the native plan does not need. */
@@ -108,7 +114,11 @@ void kl_plan_ref(struct kl_plan *p) { atomic_fetch_add_explicit(&p->refs, 1, mem
 
 void kl_plan_unref(struct kl_plan *p) {
     if (p && atomic_fetch_sub_explicit(&p->refs, 1, memory_order_acq_rel) == 1) {
-        owner_of(p) ? kl_plan_unref(owner_of(p)) : drop_content(p);
+        if (owner_of(p)) {
+            kl_plan_unref(owner_of(p));
+        } else {
+            drop_content(p);
+        }
         free(p);
     }
 }

@@ -60,15 +60,11 @@ static void evict(struct kl_plan_cache *c, struct entry *e) {
     free(e);
 }
 
-static void clear(struct kl_plan_cache *c) {
-    while (c->oldest) {
-        evict(c, c->oldest);
-    }
-}
-
 void kl_plan_cache_free(struct kl_plan_cache *c) {
     if (c) {
-        clear(c);
+        while (c->oldest) {
+            evict(c, c->oldest);
+        }
         kl_cat_release(c->cat);
         kl_map_deinit(&c->by_key);
         free(c);

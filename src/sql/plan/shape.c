@@ -222,7 +222,13 @@ static enum outcome on_word(struct shaper *s) {
     enum kl_shape_word w = name ? KL_W_NONE : kl_sql__shape_word(kl_slice(s->key + s->len - text.len, text.len)),
                        before = s->prev_word;
     s->prev_word = w;
-    s->type_next = w == KL_W_AS ? 1 : s->type_next && w == KL_W_NONE ? 2 : 0;
+    if (w == KL_W_AS) {
+        s->type_next = 1;
+    } else if (s->type_next && w == KL_W_NONE) {
+        s->type_next = 2;
+    } else {
+        s->type_next = 0;
+    }
     switch (w) {
     case KL_W_GROUP:
     case KL_W_DISTINCT:
@@ -368,7 +374,13 @@ static enum outcome on_literal(struct shaper *s) {
         if (rc == KL_OK && s->in->narrow && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
             return UNUSABLE; /* 2147483648 is a BIGINT, but an INT after a minus sign */
         }
-        o = rc == KL_OK ? emit_marker(s, &v, false) : rc == KL_E_TOO_LARGE ? fail(s, rc) : UNUSABLE;
+        if (rc == KL_OK) {
+            o = emit_marker(s, &v, false);
+        } else if (rc == KL_E_TOO_LARGE) {
+            o = fail(s, rc);
+        } else {
+            o = UNUSABLE;
+        }
     } else {
         bool number = s->tok.kind == KL_TOK_INT || s->tok.kind == KL_TOK_NUMBER;
         o = number ? emit(s, P_NUMBER, s->tok.text, false) : emit_quoted(s, s->tok.text);

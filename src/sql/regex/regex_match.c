@@ -120,10 +120,16 @@ static bool holds(const struct matching *m, unsigned what, size_t at) {
         break;
     }
     bool before = at > 0 && word_at(text, char_before(text, at)), after = word_at(text, at);
-    return what == KL_REGEX__AT_WORD_START  ? !before && after
-           : what == KL_REGEX__AT_WORD_END  ? before && !after
-           : what == KL_REGEX__AT_WORD_EDGE ? before != after
-                                            : before == after;
+    switch (what) {
+    case KL_REGEX__AT_WORD_START:
+        return !before && after;
+    case KL_REGEX__AT_WORD_END:
+        return before && !after;
+    case KL_REGEX__AT_WORD_EDGE:
+        return before != after;
+    default:
+        return before == after;
+    }
 }
 
 static void run_over(struct run *r);

@@ -199,9 +199,14 @@ static enum kl_rc char_escape(struct parsing *p, uint32_t *ret) {
 /* Adds the class for the escape letter d, s or w to the set, or its complement for D, S or W. Returns false for any
  * other character. */
 static bool class_escape(char c, struct kl_regex__set *s) {
-    const char *name = (c | 32) == 'd' ? "digit" : (c | 32) == 's' ? "space" : "word";
     if (!c || !strchr("dswDSW", c)) {
         return false;
+    }
+    const char *name = "word";
+    if ((c | 32) == 'd') {
+        name = "digit";
+    } else if ((c | 32) == 's') {
+        name = "space";
     }
     uint16_t class = kl_regex__class(kl_slice_str(name));
     s->classes |= c >= 'a' ? class : 0;
@@ -453,9 +458,11 @@ static enum kl_rc parse_atom(struct parsing *p, uint32_t *ret, bool *ret_constra
     case '^':
     case '$':
         p->at++;
-        *ret = add_node(p->re, KL_REGEX__RE_ASSERT,
-            p->flags & KL_REGEX_ANCHORS ? (c == '^' ? KL_REGEX__AT_LINE_START : KL_REGEX__AT_LINE_END)
-                                        : (c == '^' ? KL_REGEX__AT_START : KL_REGEX__AT_END));
+        if (p->flags & KL_REGEX_ANCHORS) {
+            *ret = add_node(p->re, KL_REGEX__RE_ASSERT, c == '^' ? KL_REGEX__AT_LINE_START : KL_REGEX__AT_LINE_END);
+        } else {
+            *ret = add_node(p->re, KL_REGEX__RE_ASSERT, c == '^' ? KL_REGEX__AT_START : KL_REGEX__AT_END);
+        }
         return KL_OK;
     case '\\':
         return parse_escape(p, ret, ret_constraint);
@@ -555,10 +562,11 @@ static enum kl_rc parse_quantifier(struct parsing *p, uint32_t *x) {
     }
     bool lazy = peek(p, 0) == '?';
     p->at += lazy;
-    *x = repeated(p->re, *x, min, max,
-        fixed  ? KL_REGEX__PREFERS_NONE
-        : lazy ? KL_REGEX__PREFERS_SHORT
-               : KL_REGEX__PREFERS_LONG);
+    uint8_t prefers = KL_REGEX__PREFERS_NONE;
+    if (!fixed) {
+        prefers = lazy ? KL_REGEX__PREFERS_SHORT : KL_REGEX__PREFERS_LONG;
+    }
+    *x = repeated(p->re, *x, min, max, prefers);
     return KL_OK;
 }
 
@@ -625,7 +633,9 @@ static enum kl_rc parse_branch(struct parsing *p, uint32_t *ret) {
         }
         KL_TRY(parse_atom(p, &x, &constraint));
         skip_comments(p);
-        KL_TRY(constraint ? KL_OK : parse_quantifier(p, &x));
+        if (!constraint) {
+            KL_TRY(parse_quantifier(p, &x));
+        }
         add_part(p->re, &b, x);
         if (p->re->n_nodes > 4 * MAX_PATTERN) {
             return invalid(p, "regular expression is too complex");

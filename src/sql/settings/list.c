@@ -97,7 +97,12 @@ int64_t kl_setting_ms(struct kl_slice value) {
         return -1;
     }
     struct kl_slice unit = kl_slice_trim(kl_slice_from(value, digits));
-    int64_t ms = unit.len == 0 ? n : kl_slice_eq_str(unit, "us") ? (n + 999) / 1000 : -1;
+    int64_t ms = -1;
+    if (unit.len == 0) {
+        ms = n;
+    } else if (kl_slice_eq_str(unit, "us")) {
+        ms = (n + 999) / 1000;
+    }
     for (size_t i = 0; i < KL_LEN(units); i++) {
         ms = kl_slice_eq_str(unit, units[i].name) ? n * units[i].ms : ms;
     }
@@ -184,7 +189,10 @@ enum kl_rc kl_setting__check(
         put_duration(ms, out);
         return KL_OK;
     }
-    const char *values = d->values != NULL ? d->values : d->type == BOOL ? "on|off" : NULL;
+    const char *values = d->values;
+    if (values == NULL && d->type == BOOL) {
+        values = "on|off";
+    }
     bool negative = d->type != TEXT && value.len > 0 && value.ptr[0] == '-';
     struct kl_slice known = values != NULL ? find_in(values, usual_spelling(d, value)) : value;
     if (values != NULL && (known.ptr == NULL || negative)) {

@@ -77,7 +77,10 @@ static const char *value_of(const struct kl_settings *s, struct kl_slice name, e
         snprintf(other, sizeof other, "default_%s", d->name);
         value = changed_value(s, kl_slice_str(other), KL_SETTING_LOCAL);
     }
-    return value != NULL ? value : d != NULL ? d->initial : NULL;
+    if (value == NULL && d != NULL) {
+        return d->initial;
+    }
+    return value;
 }
 
 static enum kl_rc unknown(struct kl_slice name, struct kl_err *err) {
@@ -195,8 +198,10 @@ enum kl_rc kl_settings_keep_read_only(
     pthread_mutex_lock(&s->lock);
     bool becomes_writable = is_read_only(s) && !kl_slice_eq_str(kl_buf_view(&usual), "on");
     pthread_mutex_unlock(&s->lock);
-    return becomes_writable ? kl_fail(err, KL_E_EXEC, "transaction read-write mode must be set before any query")
-                            : KL_OK;
+    if (becomes_writable) {
+        return kl_fail(err, KL_E_EXEC, "transaction read-write mode must be set before any query");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {

@@ -217,7 +217,11 @@ enum kl_rc kl_sql__bind_conflict(
     c->any = !o->infer;
     if (o->infer) {
         bool named = o->infer->conname && o->infer->conname[0];
-        KL_TRY(named ? by_name(b, o->infer, c, err) : by_columns(b, o->infer, c, err));
+        if (named) {
+            KL_TRY(by_name(b, o->infer, c, err));
+        } else {
+            KL_TRY(by_columns(b, o->infer, c, err));
+        }
     }
     if (update) {
         KL_TRY(bind_update(b, o, c, err));

@@ -9,11 +9,13 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
         return kl_fail(err, KL_E_EXEC, "Cannot %s system table '%.*s'", verb, KL_FMT(t->qualified));
     }
     if (t->type == KL_TABLE_VIEW) {
-        return kl_fail(err, KL_E_EXEC, "cannot %s view \"%s\"",
-            strcmp(verb, "insert") == 0   ? "insert into"
-            : strcmp(verb, "delete") == 0 ? "delete from"
-                                          : verb,
-            t->name);
+        const char *action = verb;
+        if (strcmp(verb, "insert") == 0) {
+            action = "insert into";
+        } else if (strcmp(verb, "delete") == 0) {
+            action = "delete from";
+        }
+        return kl_fail(err, KL_E_EXEC, "cannot %s view \"%s\"", action, t->name);
     }
     if (kl_auth_is_guarded(b->ctx->session, t)) {
         return KL_OK;
@@ -56,10 +58,9 @@ static enum kl_rc open_target(
 static enum kl_rc bind_native(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     if (parts->with || parts->n_from > 0) {
+        const char *from_keyword = parts->set ? "FROM" : "USING";
         return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s needs the analytical executor", parts->verb,
-            parts->with  ? "WITH"
-            : parts->set ? "FROM"
-                         : "USING");
+            parts->with ? "WITH" : from_keyword);
     }
     struct kl_expr *filter = NULL;
     enum kl_rc rc = parts->set ? kl_sql__bind_set_exprs(b, parts->set, parts->n_set, &dml->set_exprs, err) : KL_OK;
@@ -136,7 +137,9 @@ static enum kl_rc bind_change(
         return rc;
     }
     for (size_t i = 0; i < dml->n_set; i++) {
-        KL_TRY(dml->set_exprs[i] ? kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err) : KL_OK);
+        if (dml->set_exprs[i]) {
+            KL_TRY(kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err));
+        }
     }
     KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
     KL_TRY(kl_sql__bind_guards(b, err));

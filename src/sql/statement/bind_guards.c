@@ -5,7 +5,9 @@
 /* Binds the policy filter for `use` into *ret, combined with the filter for SELECT if `reads` is true. */
 static enum kl_rc bind_both(
     struct kl_binder *b, struct kl_guard_use use, bool reads, const struct kl_guard **ret, struct kl_err *err) {
-    KL_TRY(reads ? kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, ret, err) : KL_OK);
+    if (reads) {
+        KL_TRY(kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, ret, err));
+    }
     return kl_sql__bind_guard(b->ctx, b->plan, b->table, use, ret, err);
 }
 

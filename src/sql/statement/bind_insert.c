@@ -6,7 +6,7 @@
 #include "sql/duckdb/duck_print_internal.h"
 
 /* Resolves one target column to its index. Rejects system columns and unknown columns. */
-static enum kl_rc target(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
+static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
     if (r->n_indirection > 0) {
@@ -47,7 +47,7 @@ static enum kl_rc targets(
         ins->targets[i] = (uint16_t)i;
         if (s->n_cols > 0) {
             const PgQuery__ResTarget *r = s->cols[i]->res_target;
-            KL_TRY(target(b, r, &ins->targets[i], err));
+            KL_TRY(bind_target(b, r, &ins->targets[i], err));
             if (seen[ins->targets[i]]) {
                 return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, r->location),
                     "column \"%s\" specified more than once", r->name);
@@ -60,18 +60,21 @@ static enum kl_rc targets(
 }
 
 static int place(const struct kl_binder *b, const PgQuery__Node *n) {
-    bool target = n && n->node_case == PG_QUERY__NODE__NODE_RES_TARGET;
-    int32_t at = !n ? -1 : target ? n->res_target->location : kl_pg__leftmost(n);
-    return kl_sql__at(b, at);
+    if (!n) {
+        return kl_sql__at(b, -1);
+    }
+    bool is_target = n->node_case == PG_QUERY__NODE__NODE_RES_TARGET;
+    return kl_sql__at(b, is_target ? n->res_target->location : kl_pg__leftmost(n));
 }
 
 /* Returns the expression at index n of the first VALUES row or of the select list, or NULL if there is none. */
 static const PgQuery__Node *given(const PgQuery__InsertStmt *s, size_t n) {
     const PgQuery__SelectStmt *q = s->select_stmt->select_stmt;
     const PgQuery__List *row = q->n_values_lists > 0 ? q->values_lists[0]->list : NULL;
-    return row                    ? n < row->n_items ? row->items[n] : NULL
-           : n < q->n_target_list ? q->target_list[n]->res_target->val
-                                  : NULL;
+    if (row) {
+        return n < row->n_items ? row->items[n] : NULL;
+    }
+    return n < q->n_target_list ? q->target_list[n]->res_target->val : NULL;
 }
 
 /* Checks the number of values in a row against the target columns. If the statement has no column list, only the first
@@ -167,7 +170,9 @@ static enum kl_rc check_identities(const struct kl_table *t, const struct kl_pla
         for (size_t r = 0; r < ins->n_rows && !is_given; r++) {
             is_given = ins->cells[r * ins->n_targets + i] != NULL;
         }
-        KL_TRY(is_given ? kl_sql__may_assign(&t->cols[ins->targets[i]], err) : KL_OK);
+        if (is_given) {
+            KL_TRY(kl_sql__may_assign(&t->cols[ins->targets[i]], err));
+        }
     }
     return KL_OK;
 }
@@ -195,7 +200,9 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         ins->n_targets = 0;
         ins->n_rows = 1;
     }
-    KL_TRY(s->override == PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE ? KL_OK : check_identities(t, ins, err));
+    if (s->override != PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE) {
+        KL_TRY(check_identities(t, ins, err));
+    }
     ins->stride = ins->n_rows == 1 && !b->plain ? b->n_types : 0;
     if (s->on_conflict_clause) {
         KL_TRY(kl_sql__bind_conflict(b, s->on_conflict_clause, &ins->conflict, err));

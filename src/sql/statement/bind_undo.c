@@ -9,7 +9,9 @@ static enum kl_rc bind_rules(
     struct kl_binder *b, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err) {
     const struct kl_session *s = b->ctx->session;
     struct kl_plan *p = b->plan;
-    KL_TRY(kl_auth_is_guarded(s, t) ? KL_OK : kl_auth_may_read(kl_auth_role_at(s, t), t, err));
+    if (!kl_auth_is_guarded(s, t)) {
+        KL_TRY(kl_auth_may_read(kl_auth_role_at(s, t), t, err));
+    }
     KL_TRY(kl_sql__bind_guard(b->ctx, p, t, KL_GUARD_READS, &ret->read_guard, err));
     if (!writes) {
         return KL_OK;
@@ -19,7 +21,10 @@ static enum kl_rc bind_rules(
         return kl_fail(err, KL_E_PERMISSION_DENIED, "EXECUTE AS USER is not allowed on SHARED tables without policies");
     }
     struct kl_plan_write *w = p->write = KL_ARENA_NEW(&p->arena, struct kl_plan_write);
-    KL_TRY(w != NULL ? kl_sql__bind_checks(b, w, err) : kl_sql__no_room(err));
+    if (w == NULL) {
+        return kl_sql__no_room(err);
+    }
+    KL_TRY(kl_sql__bind_checks(b, w, err));
     /* The result of UNDO identifies each row, so the SELECT policies also apply to every write. */
     p->guard = ret->delete_guard = w->insert_guard = w->update_guard = w->file_guard = ret->read_guard;
     const struct {

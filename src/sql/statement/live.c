@@ -130,8 +130,12 @@ static enum kl_rc placed_column(
         if (!star && at == 1) {
             return kl_sql__bind_column(b, ref, ret, err);
         }
+        if (star && at <= declared) {
+            *ret = at - 1;
+            return KL_OK;
+        }
         if (star && at <= declared + 2) {
-            *ret = at <= declared ? at - 1 : at == declared + 1 ? KL_COL_SEQ : KL_COL_DELETED;
+            *ret = at == declared + 1 ? KL_COL_SEQ : KL_COL_DELETED;
             return KL_OK;
         }
         at -= star ? declared + 2 : 1;
@@ -227,7 +231,9 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     }
     bool plain = reads_one_table(s) && s->n_distinct_clause == 0 && s->n_window_clause == 0 && !s->limit_count &&
                  !s->limit_offset && s->n_locking_clause == 0 && !s->into_clause;
-    KL_TRY(plain ? KL_OK : needs_rerun(err));
+    if (!plain) {
+        return needs_rerun(err);
+    }
     KL_TRY(open_table(b, s->from_clause[0]->range_var, err));
     KL_TRY(bind_columns(b, s, live, err));
     KL_TRY(bind_filter(b, s->where_clause, live, err));

@@ -11,7 +11,9 @@ static enum kl_rc guard_scans(const struct kl_sql_ctx *ctx, struct kl_plan *plan
         for (size_t k = 0; k < i; k++) {
             scan->guard = plan->duck->scans[k].table == scan->table ? plan->duck->scans[k].guard : scan->guard;
         }
-        KL_TRY(scan->guard ? KL_OK : kl_sql__bind_guard(ctx, plan, scan->table, KL_GUARD_READS, &scan->guard, err));
+        if (!scan->guard) {
+            KL_TRY(kl_sql__bind_guard(ctx, plan, scan->table, KL_GUARD_READS, &scan->guard, err));
+        }
         plan->uses |= scan->guard ? scan->guard->uses : 0;
         if (scan->guard && kl_access_reads_all(p) && !p->nearest) {
             struct kl_access_input in = {
@@ -92,9 +94,10 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
                 b.table->qualified.ptr);
         }
         enum kl_table_type type = b.table->type;
-        return type == KL_TABLE_USER || type == KL_TABLE_SHARED
-                   ? KL_OK
-                   : kl_fail(err, KL_E_UNSUPPORTED, "deleted rows are kept in USER and SHARED tables only");
+        if (type == KL_TABLE_USER || type == KL_TABLE_SHARED) {
+            return KL_OK;
+        }
+        return kl_fail(err, KL_E_UNSUPPORTED, "deleted rows are kept in USER and SHARED tables only");
     }
     KL_TRY(kl_sql__check_deleted_select(&b, s, err));
     enum kl_rc rc = kl_sql__bind_select(&b, s, err);

@@ -6,9 +6,10 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
     if (ctx->live) {
-        return n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT
-                   ? kl_sql__bind_live(ctx, in, n->select_stmt, plan, err)
-                   : kl_fail(err, KL_E_INVALID_SQL, "A subscription needs one SELECT statement");
+        if (n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT) {
+            return kl_sql__bind_live(ctx, in, n->select_stmt, plan, err);
+        }
+        return kl_fail(err, KL_E_INVALID_SQL, "A subscription needs one SELECT statement");
     }
     kl_sql__binder_init(&b, ctx, in, plan);
     switch (n->node_case) {

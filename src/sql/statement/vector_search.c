@@ -56,9 +56,10 @@ static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
     if (s->table->cols[s->col].type.id != KL_T_EMBEDDING) {
         return kl_fail(s->err, KL_E_TYPE, "Column '%s' is not EMBEDDING", col);
     }
-    return s->table->n_pk == 1
-               ? KL_OK
-               : kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search needs a table with a primary key of one column");
+    if (s->table->n_pk == 1) {
+        return KL_OK;
+    }
+    return kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search needs a table with a primary key of one column");
 }
 
 /* Writes the query vector to s->query as SQL. It may be a string, an ARRAY[...] of numbers, or a parameter. */
@@ -125,7 +126,9 @@ static const char *output(const struct search *s, const char *name, struct kl_bu
         kl_name_to_sql(kl_slice_str(s->table->cols[s->col].name), out);
         kl_buf_puts(out, operators[m]);
         kl_buf_slice(out, kl_buf_view(&s->query));
-        kl_buf_puts(out, !score ? "" : m == KL_METRIC_L2 ? ", 2) AS FLOAT)" : ") AS FLOAT)");
+        if (score) {
+            kl_buf_puts(out, m == KL_METRIC_L2 ? ", 2) AS FLOAT)" : ") AS FLOAT)");
+        }
     } else {
         return NULL;
     }

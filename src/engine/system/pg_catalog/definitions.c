@@ -101,7 +101,13 @@ void kl__pg_write_constraint(
         kl_buf_printf(out, pretty ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
         return;
     }
-    kl_buf_puts(out, o->letter == 'p' ? "PRIMARY KEY (" : o->letter == 'u' ? "UNIQUE (" : "FOREIGN KEY (");
+    if (o->letter == 'p') {
+        kl_buf_puts(out, "PRIMARY KEY (");
+    } else if (o->letter == 'u') {
+        kl_buf_puts(out, "UNIQUE (");
+    } else {
+        kl_buf_puts(out, "FOREIGN KEY (");
+    }
     write_columns(o->table, o->cols, o->n_cols, out);
     kl_buf_putc(out, ')');
     if (o->letter == 'f') {

@@ -8,10 +8,11 @@
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 
 static enum kl_rc number_at(struct kl__pg_call *f, size_t i, int64_t *ret) {
-    return kl_parse_i64(text_at(f, i), ret)
-               ? KL_OK
-               : kl_fail(f->err, KL_E_TYPE, "invalid input syntax for type integer: \"%.*s\"",
-                     KL_FMT(kl_utf8_cut(text_at(f, i), 200)));
+    if (!kl_parse_i64(text_at(f, i), ret)) {
+        return kl_fail(f->err, KL_E_TYPE, "invalid input syntax for type integer: \"%.*s\"",
+            KL_FMT(kl_utf8_cut(text_at(f, i), 200)));
+    }
+    return KL_OK;
 }
 
 static bool is_true_at(const struct kl__pg_call *f, size_t i) {
@@ -82,7 +83,9 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     const struct kl__pg_object *type;
     int64_t modifier = -1;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_TYPE, &type));
-    KL_TRY(f->args[1].null ? KL_OK : number_at(f, 1, &modifier));
+    if (!f->args[1].null) {
+        KL_TRY(number_at(f, 1, &modifier));
+    }
     f->is_null = false;
     if (type == NULL) {
         kl_buf_puts(&f->out, kl_slice_eq_str(text_at(f, 0), "0") ? "-" : "???");
@@ -100,8 +103,13 @@ static bool is_enclosed(struct kl_slice sql) {
     char quote = 0;
     for (size_t i = 0; i < sql.len; i++) {
         char ch = sql.ptr[i];
-        depth += quote != 0 ? 0 : (ch == '(') - (ch == ')');
-        quote = quote != 0 ? (ch == quote ? 0 : quote) : ch == '\'' || ch == '"' ? ch : 0;
+        if (quote != 0) {
+            quote = ch == quote ? 0 : quote;
+        } else if (ch == '\'' || ch == '"') {
+            quote = ch;
+        } else {
+            depth += (ch == '(') - (ch == ')');
+        }
         if (depth == 0) {
             return i > 0 && i + 1 == sql.len;
         }
@@ -119,7 +127,9 @@ enum kl_rc kl__pg_call_indexdef(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     int64_t column = 0;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
-    KL_TRY(f->n > 1 ? number_at(f, 1, &column) : KL_OK);
+    if (f->n > 1) {
+        KL_TRY(number_at(f, 1, &column));
+    }
     f->is_null = o == NULL || o->letter != 'i';
     if (!f->is_null && column == 0) {
         kl__pg_write_index(f->c, o, is_true_at(f, 2), &f->out);
@@ -206,7 +216,10 @@ enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {
         return give_text(f, NULL);
     }
     const struct kl_column *col = kl__pg_column_at(o->table, attnum);
-    return give_text(f, col != NULL ? col->comment : attnum == 0 ? o->table->comment : NULL);
+    if (col != NULL) {
+        return give_text(f, col->comment);
+    }
+    return give_text(f, attnum == 0 ? o->table->comment : NULL);
 }
 
 enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
@@ -259,7 +272,9 @@ enum kl_rc kl__pg_call_type_is_visible(struct kl__pg_call *f) { return is_visibl
 /* Adds a table's size to *bytes. Any other relation, such as an index, adds nothing. */
 static enum kl_rc add_size(struct kl__pg_call *f, const struct kl__pg_object *o, int64_t *bytes) {
     struct kl__pg_size size = {0};
-    KL_TRY(o->letter == 'r' ? kl__pg_measure(f->c, o->table, &size, f->err) : KL_OK);
+    if (o->letter == 'r') {
+        KL_TRY(kl__pg_measure(f->c, o->table, &size, f->err));
+    }
     *bytes += KL_MAX(size.bytes, 0);
     return KL_OK;
 }
@@ -268,7 +283,9 @@ enum kl_rc kl__pg_call_relation_size(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     int64_t bytes = 0;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
-    KL_TRY(o != NULL && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "main")) ? add_size(f, o, &bytes) : KL_OK);
+    if (o != NULL && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "main"))) {
+        KL_TRY(add_size(f, o, &bytes));
+    }
     kl_buf_i64(&f->out, bytes);
     return KL_OK;
 }

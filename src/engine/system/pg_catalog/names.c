@@ -67,7 +67,13 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
         return kl_fail(
             err, KL_E_NOT_FOUND, "schema \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name.parts[name.n - 2], 200)));
     }
-    *ret = name.n > 3 ? NULL : kind == KL__PG_SCHEMA ? find_schema(c, last) : kl__pg_by_name(c, kind, schema, last);
+    if (name.n > 3) {
+        *ret = NULL;
+    } else if (kind == KL__PG_SCHEMA) {
+        *ret = find_schema(c, last);
+    } else {
+        *ret = kl__pg_by_name(c, kind, schema, last);
+    }
     return KL_OK;
 }
 
@@ -109,12 +115,15 @@ enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct k
         KL_TRY(kl__pg_list_accounts(c, err));
         *ret = kl__pg_by_name(c, kind, NULL, text);
     }
-    if (*ret == NULL) {
-        KL_TRY(kind == KL__PG_TYPE ? find_type(c, text, arena, ret, err) : find_named(c, kind, text, arena, ret, err));
+    if (*ret == NULL && kind == KL__PG_TYPE) {
+        KL_TRY(find_type(c, text, arena, ret, err));
+    } else if (*ret == NULL) {
+        KL_TRY(find_named(c, kind, text, arena, ret, err));
     }
-    return *ret != NULL ? KL_OK
-                        : kl_fail(err, KL_E_NOT_FOUND, "%s \"%.*s\" does not exist", words[kind],
-                              KL_FMT(kl_utf8_cut(text, 200)));
+    if (*ret == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "%s \"%.*s\" does not exist", words[kind], KL_FMT(kl_utf8_cut(text, 200)));
+    }
+    return KL_OK;
 }
 
 /* ---- formatting ---- */
@@ -182,10 +191,14 @@ struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const s
     struct kl_type t = kl_column_pg_type(col);
     uint8_t pg = kl_pg_type_id(t);
     const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);
-    int32_t modifier = col->declared.has_modifier                ? (int32_t)col->declared.modifier
-                       : t.id == KL_T_DECIMAL && t.precision > 0 ? t.precision << 16 | t.scale
-                       : t.dim > 0                               ? t.dim
-                                                                 : -1;
+    int32_t modifier = -1;
+    if (col->declared.has_modifier) {
+        modifier = (int32_t)col->declared.modifier;
+    } else if (t.id == KL_T_DECIMAL && t.precision > 0) {
+        modifier = t.precision << 16 | t.scale;
+    } else if (t.dim > 0) {
+        modifier = t.dim;
+    }
     if (modifier >= 0 && (t.id == KL_T_DECIMAL || t.id == KL_T_TEXT)) {
         modifier += KL__PG_HEADER;
     }

@@ -179,10 +179,14 @@ static void add_schemas(struct kl__pg_catalog *c) {
     ADD(c, SCHEMA, .oid = KL__OID_PG_CATALOG, .name = "pg_catalog");
     for (size_t i = 0; i < kl_cat_n_namespaces(c->cat); i++) {
         const char *name = kl_cat_schema_name(c->cat, kl_cat_namespace_at(c->cat, i)->name);
-        uint32_t oid = strcmp(name, "public") == 0               ? OID_PUBLIC
-                       : strcmp(name, "information_schema") == 0 ? OID_INFORMATION_SCHEMA
-                       : strcmp(name, "system") == 0             ? OID_SYSTEM
-                                                                 : 0;
+        uint32_t oid = 0;
+        if (strcmp(name, "public") == 0) {
+            oid = OID_PUBLIC;
+        } else if (strcmp(name, "information_schema") == 0) {
+            oid = OID_INFORMATION_SCHEMA;
+        } else if (strcmp(name, "system") == 0) {
+            oid = OID_SYSTEM;
+        }
         if (kl_auth_sees_namespace(c->session, name)) {
             const struct kl__pg_object *o = ADD(c, SCHEMA, .oid = oid, .name = name);
             c->temporary = kl_temporary_number(kl_slice_str(name)) != 0 ? o : c->temporary;

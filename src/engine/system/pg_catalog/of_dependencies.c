@@ -88,9 +88,10 @@ static void view_names(void *ctx, struct kl_slice ns, struct kl_slice name) {
 static enum kl_rc of_rule(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     depends(r, o, o->relation, 0, 'i');
     KL_TRY(kl_until_check(r->c->until, err));
-    return kl__pg_sees_views(r->c)
-               ? kl_sql_each_relation(o->table->view_sql, view_names, &(struct view_walk){r, o}, err)
-               : KL_OK;
+    if (!kl__pg_sees_views(r->c)) {
+        return KL_OK;
+    }
+    return kl_sql_each_relation(o->table->view_sql, view_names, &(struct view_walk){r, o}, err);
 }
 
 enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {

@@ -112,7 +112,9 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
 
 /* Fills pg_stat_activity with the connections of this node only. */
 static enum kl_rc fill_activity(struct kl__pg_rows *r, struct kl_err *err) {
-    KL_TRY(kl__pg_is_read(r, "usesysid") ? kl__pg_list_accounts(r->c, err) : KL_OK);
+    if (kl__pg_is_read(r, "usesysid")) {
+        KL_TRY(kl__pg_list_accounts(r->c, err));
+    }
     return kl_engine_each_connection(r->c->engine, activity_row, r);
 }
 

@@ -36,12 +36,15 @@ static enum kl_rc fill_schemata(struct kl__pg_rows *r, struct kl_err *err) {
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         if (kl__pg_is_table(o)) {
+            const char *type = "BASE TABLE";
+            if (o->letter == 'v') {
+                type = "VIEW";
+            } else if (o->schema == r->c->temporary) {
+                type = "LOCAL TEMPORARY";
+            }
             table_row(r, o);
-            SET(r,
-                COL(table_type, o->letter == 'v'               ? "VIEW"
-                                : o->schema == r->c->temporary ? "LOCAL TEMPORARY"
-                                                               : "BASE TABLE"),
-                COL(is_insertable_into, yes_or_no(o->letter == 'r' && kl__pg_is_made(o))), COL(is_typed, "NO"));
+            SET(r, COL(table_type, type), COL(is_insertable_into, yes_or_no(o->letter == 'r' && kl__pg_is_made(o))),
+                COL(is_typed, "NO"));
         }
     }
     return KL_OK;
@@ -79,7 +82,8 @@ static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
     } else if (id == KL_PG_NUMERIC) {
         SET(r, COL(numeric_precision_radix, 10));
     } else if (info->category == 'D' || info->category == 'T') {
-        SET(r, COL(datetime_precision, id == KL_PG_DATE ? 0 : t.modifier >= 0 ? t.modifier : 6));
+        int32_t digits = t.modifier >= 0 ? t.modifier : 6;
+        SET(r, COL(datetime_precision, id == KL_PG_DATE ? 0 : digits));
     } else if (info->category == 'S' && t.modifier >= 0) {
         SET(r, COL(character_maximum_length, t.modifier - KL__PG_HEADER),
             COL(character_octet_length, (t.modifier - KL__PG_HEADER) * 4));
@@ -164,10 +168,14 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 /* Fills information_schema.table_constraints. */
 static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
-        const char *type = o->letter == 'p'   ? "PRIMARY KEY"
-                           : o->letter == 'u' ? "UNIQUE"
-                           : o->letter == 'f' ? "FOREIGN KEY"
-                                              : "CHECK";
+        const char *type = "CHECK";
+        if (o->letter == 'p') {
+            type = "PRIMARY KEY";
+        } else if (o->letter == 'u') {
+            type = "UNIQUE";
+        } else if (o->letter == 'f') {
+            type = "FOREIGN KEY";
+        }
         constraint_row(r, o);
         set_table(r, o->relation);
         struct kl_key_rules rules = o->letter == 'f' ? o->reference->key->rules : (struct kl_key_rules){0};

@@ -63,10 +63,12 @@ static void attribute_row(
         COL(atttypmod, t.modifier), COL(attbyval, s.by_value), COL(attalign, s.align), COL(attstorage, s.storage),
         COL(attislocal, true), COL(attcollation, s.collation));
     if (o->letter == 'r') {
+        char identity = 0;
+        if (kl__pg_is_identity(col)) {
+            identity = col->def.sequence.kind == KL_SEQUENCE_ALWAYS ? 'a' : 'd';
+        }
         SET(r, COL(attnotnull, !col->nullable || col->pk_pos > 0), COL(atthasdef, kl__pg_has_default(col)),
-            COL(attidentity, !kl__pg_is_identity(col)                       ? 0
-                             : col->def.sequence.kind == KL_SEQUENCE_ALWAYS ? 'a'
-                                                                            : 'd'));
+            COL(attidentity, identity));
     }
 }
 
@@ -307,7 +309,9 @@ static enum kl_rc fill_table_figures(struct kl__pg_rows *r, struct kl_err *err) 
         struct kl__pg_size size = {-1, -1};
         if (o->letter == 'r' && kl__pg_is_made(o)) {
             ROW(r, COL(relid, o->oid), COL(schemaname, o->schema->name), COL(relname, o->name));
-            KL_TRY(counts ? kl__pg_measure(r->c, o->table, &size, err) : KL_OK);
+            if (counts) {
+                KL_TRY(kl__pg_measure(r->c, o->table, &size, err));
+            }
         }
         if (size.rows >= 0) {
             SET(r, COL(n_live_tup, size.rows));

@@ -10,10 +10,13 @@
 static bool is_builtin(const struct kl__pg_object *type) { return !kl__pg_is_made(type) && type->element == NULL; }
 
 static char category_of(const struct kl__pg_object *type) {
-    return is_builtin(type)      ? kl_pg_types[type->builtin].category
-           : type->element       ? 'A'
-           : type->letter == 'e' ? 'E'
-                                 : 'C';
+    if (is_builtin(type)) {
+        return kl_pg_types[type->builtin].category;
+    }
+    if (type->element != NULL) {
+        return 'A';
+    }
+    return type->letter == 'e' ? 'E' : 'C';
 }
 
 /* These attributes describe how PostgreSQL would store a value, and are unrelated to KalamDB's storage. Tools display
@@ -30,23 +33,36 @@ struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
     uint8_t id = type->builtin;
     int n = kl_pg_types[id].len;
     struct kl__pg_storage s = {.length = n, .by_value = n > 0 && n <= 8};
-    s.align = n == 1 || n == -2 || id == KL_PG_UUID || id == KL_PG_NAME ? 'c'
-              : n == 2                                                  ? 's'
-              : n % 8 == 0 || id == KL_PG_RECORD                        ? 'd'
-                                                                        : 'i';
-    s.storage = n != -1 || category_of(type) == 'A' ? 'p' : id == KL_PG_NUMERIC || id == KL_PG_INET ? 'm' : 'x';
-    s.collation = id == KL_PG_NAME                                    ? KL__OID_C_COLLATION
-                  : category_of(type) == 'S' || id == KL_PG_NODE_TREE ? KL__OID_DEFAULT_COLLATION
-                                                                      : 0;
+    if (n == 1 || n == -2 || id == KL_PG_UUID || id == KL_PG_NAME) {
+        s.align = 'c';
+    } else if (n == 2) {
+        s.align = 's';
+    } else {
+        s.align = n % 8 == 0 || id == KL_PG_RECORD ? 'd' : 'i';
+    }
+    if (n != -1 || category_of(type) == 'A') {
+        s.storage = 'p';
+    } else {
+        s.storage = id == KL_PG_NUMERIC || id == KL_PG_INET ? 'm' : 'x';
+    }
+    if (id == KL_PG_NAME) {
+        s.collation = KL__OID_C_COLLATION;
+    } else if (category_of(type) == 'S' || id == KL_PG_NODE_TREE) {
+        s.collation = KL__OID_DEFAULT_COLLATION;
+    }
     return s;
 }
 
 /* Returns the OID of a type's input function, or 0. The output, receive and send functions have the next three OIDs. */
 static uint32_t codec_of(const struct kl__pg_catalog *c, const struct kl__pg_object *type) {
-    const char *prefix = type->element         ? "array"
-                         : is_builtin(type)    ? type->name
-                         : type->letter == 'e' ? "enum"
-                                               : "record";
+    const char *prefix = "record";
+    if (type->element != NULL) {
+        prefix = "array";
+    } else if (is_builtin(type)) {
+        prefix = type->name;
+    } else if (type->letter == 'e') {
+        prefix = "enum";
+    }
     const struct kl__pg_object *in = NULL;
     for (int apart = 0; apart < 2 && in == NULL; apart++) {
         char name[80];
@@ -65,12 +81,16 @@ static bool is_preferred(const struct kl__pg_object *type) {
 
 /* Returns a type's typelem: the OID of its element type, or 0 if it has none. */
 static uint32_t element_of(const struct kl__pg_object *type) {
-    uint8_t id = is_builtin(type) ? type->builtin : 0;
-    uint8_t element = id == KL_PG_INT2VECTOR  ? KL_PG_INT2
-                      : id == KL_PG_OIDVECTOR ? KL_PG_OID
-                      : id == KL_PG_NAME      ? KL_PG_CHAR
-                                              : 0;
-    return element != 0 ? kl_pg_types[element].oid : kl__pg_oid(type->element);
+    switch (is_builtin(type) ? type->builtin : 0) {
+    case KL_PG_INT2VECTOR:
+        return kl_pg_types[KL_PG_INT2].oid;
+    case KL_PG_OIDVECTOR:
+        return kl_pg_types[KL_PG_OID].oid;
+    case KL_PG_NAME:
+        return kl_pg_types[KL_PG_CHAR].oid;
+    default:
+        return kl__pg_oid(type->element);
+    }
 }
 
 static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
@@ -106,7 +126,10 @@ static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 uint32_t kl__pg_opclass_of(const struct kl__pg_object *type) {
-    uint8_t id = !is_builtin(type) ? 0 : type->builtin == KL_PG_VARCHAR ? KL_PG_TEXT : type->builtin;
+    if (!is_builtin(type)) {
+        return OID_FIRST_OPCLASS;
+    }
+    uint8_t id = type->builtin == KL_PG_VARCHAR ? KL_PG_TEXT : type->builtin;
     return OID_FIRST_OPCLASS + id;
 }
 
@@ -160,10 +183,14 @@ static enum kl_rc fill_language(struct kl__pg_rows *r, struct kl_err *err) {
 
 static void keyword_row(void *ctx, struct kl_slice word, char category) {
     struct kl__pg_rows *r = ctx;
-    const char *about = category == 'U'   ? "unreserved"
-                        : category == 'C' ? "unreserved (cannot be function or type name)"
-                        : category == 'T' ? "reserved (can be function or type name)"
-                                          : "reserved";
+    const char *about = "reserved";
+    if (category == 'U') {
+        about = "unreserved";
+    } else if (category == 'C') {
+        about = "unreserved (cannot be function or type name)";
+    } else if (category == 'T') {
+        about = "reserved (can be function or type name)";
+    }
     ROW(r, COL(word, kl__pg_copy(r, word)), COL(catcode, category), COL(catdesc, about));
 }
 

@@ -79,7 +79,9 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
             return KL_OK;
         }
     }
-    KL_TRY(f.n > 0 || c->failed ? kl__pg_list_objects(c, err) : KL_OK);
+    if (f.n > 0 || c->failed) {
+        KL_TRY(kl__pg_list_objects(c, err));
+    }
     enum kl_rc rc = functions[args[0].i](&f);
     if (rc == KL_OK && !f.is_null) {
         *ret = kl_val_text(kl_arena_dup(arena, kl_buf_view(&f.out)));

@@ -93,7 +93,9 @@ enum kl_rc kl__pg_call_database_privilege(struct kl__pg_call *f) {
 
 enum kl_rc kl__pg_call_has_role(struct kl__pg_call *f) {
     const struct kl__pg_object *role, *member = kl__pg_by_name(f->c, KL__PG_ROLE, NULL, f->c->session->user);
-    KL_TRY(f->n == 3 ? kl__pg_argument(f, 0, KL__PG_ROLE, &member) : KL_OK);
+    if (f->n == 3) {
+        KL_TRY(kl__pg_argument(f, 0, KL__PG_ROLE, &member));
+    }
     KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_ROLE, &role));
     bool is = member != NULL &&
               (member == role || kl_role_is_admin(member->account.role) || kl__pg_group_of(f->c, member) == role);

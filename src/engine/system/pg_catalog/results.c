@@ -93,8 +93,9 @@ static enum kl_rc result_row(struct kl_sink *s, const struct kl_val *vals, struc
     kl_arena_reset(&c->result.arena);
     for (size_t i = 0; i < c->result.n_cols; i++) {
         c->result.row[i] = vals[i];
-        KL_TRY(
-            kind_named_by(c->result.types[i]) >= 0 ? name_value(c, c->result.types[i], &c->result.row[i], err) : KL_OK);
+        if (kind_named_by(c->result.types[i]) >= 0) {
+            KL_TRY(name_value(c, c->result.types[i], &c->result.row[i], err));
+        }
     }
     return c->result.to->row(c->result.to, c->result.row, err);
 }
