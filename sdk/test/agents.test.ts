@@ -35,8 +35,8 @@ test('every write method records its reason and returns its change ID', async ()
   assert.equal((await client.insert('app.plain', { id: 1 })).changeId, undefined);
 
   const changes = (await agents.changes()).reverse();
-  const told = changes.map((one) => [one.changeId, one.reason, one.tables, one.inserted, one.updated, one.deleted]);
-  assert.deepEqual(told, [
+  const log = changes.map((one) => [one.changeId, one.reason, one.tables, one.inserted, one.updated, one.deleted]);
+  assert.deepEqual(log, [
     [ids[0], 'row', ['app.notes'], 1, 0, 0], [ids[1], 'list', ['app.notes'], 0, 1, 0],
     [ids[2], 'function', ['app.notes'], 0, 0, 1],
   ]);

@@ -92,9 +92,13 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
   let breaks = 0;
   let isUp = false;
   const hear = (event: LiveEvent) => {
-    const told = event.type === 'reconnecting' || event.type === 'error' || event.type === 'subscription_ack' ? []
-      : 'rows' in event ? event.rows : 'old_values' in event ? event.old_values : [];
-    for (const seq of told.map((row) => BigInt(row._seq as string))) {
+    let delivered: readonly Row[] = [];
+    if ('rows' in event) {
+      delivered = event.rows;
+    } else if ('old_values' in event) {
+      delivered = event.old_values;
+    }
+    for (const seq of delivered.map((row) => BigInt(row._seq as string))) {
       assert.ok(seq > highest, `${seq} after ${highest}`);
       highest = seq;
     }

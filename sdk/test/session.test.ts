@@ -34,10 +34,10 @@ function token(user: string, seconds: number, role = 'user'): string {
 
 // Creates a client with a live query on s.t. `seen` has the rows and counts auth provider calls and disconnects.
 async function follow(provide: () => AuthCredentials) {
-  const seen = { asked: 0, disconnected: 0, rows: [] as Row[] };
+  const seen = { calls: 0, disconnected: 0, rows: [] as Row[] };
   const client = createClient({
     url: server.url,
-    authProvider: async () => (seen.asked++, provide()),
+    authProvider: async () => (seen.calls++, provide()),
     pingIntervalMs: 400, // the client disconnects after six unanswered pings, which must outlast a pause
     onDisconnect: () => seen.disconnected++,
     logLevel: 5,

@@ -157,24 +157,24 @@ test('a row does not reappear or vanish when write responses arrive before the l
     await table.step(); // deliver the response, while the events stay queued
     return write;
   }
-  async function told(): Promise<string[]> {
+  async function deliverEvents(): Promise<string[]> {
     shown = [watch.getSnapshot().rows.map(({ body }) => body).join()];
     await table.settle();
     return [...new Set(shown)];
   }
 
   await answered(watch.remove(await answered(watch.insert({ body: 'ours' }))));
-  assert.deepEqual(await told(), ['']);
+  assert.deepEqual(await deliverEvents(), ['']);
 
   table.commit('INSERT', { id: '1', body: 'of another' }, {});
   await answered(watch.remove('1'));
-  assert.deepEqual(await told(), ['']);
+  assert.deepEqual(await deliverEvents(), ['']);
 
   table.commit('INSERT', { id: '2', body: 'first' }, {});
   await table.settle();
   await answered(watch.remove('2'));
   await answered(watch.insert({ id: '2', body: 'second' }));
-  assert.deepEqual(await told(), ['second']);
+  assert.deepEqual(await deliverEvents(), ['second']);
 });
 
 test('equal watches share one subscription, which stays open briefly after the last listener', async (t) => {

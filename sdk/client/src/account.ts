@@ -195,7 +195,8 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
         const before = current();
         keep(null);
         await (before && Promise.all([
-          device?.clear(before.user.id), ask('logout', undefined, { token: before.refresh_token, repeatable: true })]));
+          device?.clear(before.user.id),
+          ask('logout', undefined, { token: before.refresh_token, repeatable: true })]));
       },
     },
   };

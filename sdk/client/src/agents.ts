@@ -148,7 +148,9 @@ export interface ChangesOptions extends ListOptions {
 export interface Agents {
   /** Lists the user's tokens, sorted by name. */
   tokens(options?: RequestOptions): Promise<Token[]>;
+  /** Creates a token. The result contains its secret, which is returned only this once. */
   createToken(name: string, options?: TokenOptions): Promise<NewToken>;
+  /** Changes a token's budgets. A budget that is omitted stays unchanged. */
   setBudget(token: string, budget: Budget): Promise<void>;
   /** Revokes a token immediately. Its logged calls and changes are retained. */
   dropToken(token: string): Promise<void>;
@@ -201,11 +203,16 @@ const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
  */
 function cellOf({ name, data_type: type }: Column, value: unknown): unknown {
   const cell = plainValue(value as never, type);
-  return cell === null ? null
-    : name === 'scope' || name === 'tables' ? String(cell).split(/,\s*/).filter(Boolean)
-    : name === 'operation' ? String(cell).toLowerCase()
-    : type === 'BigInt' && !/_(id|by)$/.test(name) ? Number(cell)
-    : cell;
+  if (cell === null) {
+    return null;
+  }
+  if (name === 'scope' || name === 'tables') {
+    return String(cell).split(/,\s*/).filter(Boolean);
+  }
+  if (name === 'operation') {
+    return String(cell).toLowerCase();
+  }
+  return type === 'BigInt' && !/_(id|by)$/.test(name) ? Number(cell) : cell;
 }
 
 function rowsIn<T>({ results: [result] }: SqlResponse): T[] {

@@ -151,9 +151,12 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     const mine = session;
     const found = await credentials();
     const by = JSON.stringify(found);
-    const next = found.type === 'jwt' ? found.token
-      : isGood() && by === owner ? token
-      : (await logIn(found)).access_token;
+    let next = token;
+    if (found.type === 'jwt') {
+      next = found.token;
+    } else if (!isGood() || by !== owner) {
+      next = (await logIn(found)).access_token;
+    }
     if (mine === session) {
       keep(next, by);
     }

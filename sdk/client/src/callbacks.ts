@@ -20,7 +20,9 @@ export interface LiveCalls {
   /** Calls `callback` with each message of the subscription. Resolves and rejects like `live`. */
   liveEvents(
     sql: string, callback: (event: SubscriptionEvent) => void, options?: LiveEventsOptions): Promise<Unsubscribe>;
+  /** Lists the open subscriptions that `live` and `liveEvents` have started. */
   getSubscriptions(): SubscriptionInfo[];
+  /** Ends the subscription with this id. Does nothing if the id is unknown. */
   unsubscribe(id: string): Promise<void>;
 }
 
@@ -46,9 +48,10 @@ const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionEr
  */
 function keyOf<T>({ getKey, keyColumns, keyColumn }: LiveOptions<T>): (cells: RowData, row: T) => unknown {
   const key = getKey ?? keyColumns ?? keyColumn;
-  return typeof key === 'function' ? (cells, row) => key(row) ?? cells
-    : key ? (cells) => JSON.stringify([key].flat().map((column) => cells[column]))
-    : (cells) => cells;
+  if (typeof key === 'function') {
+    return (cells, row) => key(row) ?? cells;
+  }
+  return key ? (cells) => JSON.stringify([key].flat().map((column) => cells[column])) : (cells) => cells;
 }
 
 export function createLiveCalls(source: LiveSource): LiveCalls {

@@ -30,6 +30,7 @@ export interface CoreOptions extends SocketOptions {
    * users log in with `login()`.
    */
   authProvider?: AuthProvider;
+  /** Fixed credentials. Ignored if `authProvider` is set. */
   auth?: AuthCredentials;
   /** The maximum number of calls to `authProvider` after errors that look transient. The default is 3. */
   authProviderMaxAttempts?: number;
@@ -118,7 +119,8 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const send = (idempotencyKey?: string) => request<SqlResponse>('/v1/api/sql', body,
       { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
     try {
-      return await send(keyless.has(statements.sql) ? undefined : ownKey ? newKey() : more?.idempotencyKey);
+      const key = ownKey ? newKey() : more?.idempotencyKey;
+      return await send(keyless.has(statements.sql) ? undefined : key);
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyless(error)) {

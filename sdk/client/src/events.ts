@@ -54,6 +54,7 @@ export interface LiveEventsOptions {
   signal?: AbortSignal;
   /** Called if the subscription ends with an error. An error before the acknowledgement rejects the call instead. */
   onError?: (event: SubscriptionErrorEvent) => void;
+  /** Called whenever the callback has received everything up to a new position. */
   onCheckpoint?: (checkpoint: LiveCheckpoint) => void;
   /** Has no effect, because the server sends all batches automatically. */
   autoFetchBatches?: boolean;

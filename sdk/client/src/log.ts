@@ -22,7 +22,7 @@ export interface LogOptions {
 }
 
 const toConsole: LogListener = ({ level, message, tag }) =>
-  console[level >= LogLevel.Error ? 'error' : level === LogLevel.Warn ? 'warn' : 'log'](`[kalamdb ${tag}] ${message}`);
+  console[(['warn', 'error'] as const)[level - LogLevel.Warn] ?? 'log'](`[kalamdb ${tag}] ${message}`);
 
 export function log(options: LogOptions, level: LogLevel, message: string): void {
   if (level >= (options.logLevel ?? LogLevel.Warn)) {

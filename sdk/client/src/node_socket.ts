@@ -7,6 +7,18 @@ import type { Socket } from 'node:net';
 
 const TEXT = 1, BINARY = 2, CLOSE = 8, PING = 9, PONG = 10;
 
+/** The size of a frame's extended length field in bytes, by the value of its 7-bit length field. */
+const EXTENDED_LENGTH_BYTES: Record<number, number> = { 126: 2, 127: 8 };
+
+/** Returns the payload length of a frame. The frame's header must be complete. */
+function payloadLength(frame: Buffer): number {
+  const short = frame[1]! & 127;
+  if (short < 126) {
+    return short;
+  }
+  return short === 126 ? frame.readUInt16BE(2) : Number(frame.readBigUInt64BE(2));
+}
+
 export class NodeSocket {
   onopen?: () => void;
   onmessage?: (event: { data: string | ArrayBuffer }) => void;
@@ -71,12 +83,14 @@ export class NodeSocket {
   private frame(kind: number, body: Buffer): void {
     const mask = randomBytes(4);
     const size = body.length;
-    const head = Buffer.alloc(size < 126 ? 2 : size < 65536 ? 4 : 10);
+    const marker = size < 65536 ? 126 : 127;
+    const short = size < 126 ? size : marker;
+    const head = Buffer.alloc(2 + (EXTENDED_LENGTH_BYTES[short] ?? 0));
     head[0] = 128 | kind;
-    head[1] = 128 | (head.length === 2 ? size : head.length === 4 ? 126 : 127);
-    if (head.length === 4) {
+    head[1] = 128 | short;
+    if (short === 126) {
       head.writeUInt16BE(size, 2);
-    } else if (head.length === 10) {
+    } else if (short === 127) {
       head.writeBigUInt64BE(BigInt(size), 2);
     }
     this.stream?.write(Buffer.concat([head, mask, body.map((byte, i) => byte ^ mask[i & 3]!)]));
@@ -89,11 +103,10 @@ export class NodeSocket {
     while (!this.ended && this.size >= this.wanted) {
       const b = this.unread.length === 1 ? this.unread[0]! : Buffer.concat(this.unread);
       this.unread = [b];
-      const short = b[1]! & 127;
-      const start = short < 126 ? 2 : short === 126 ? 4 : 10;
+      const start = 2 + (EXTENDED_LENGTH_BYTES[b[1]! & 127] ?? 0);
       this.wanted = start;
       if (b.length >= start) {
-        this.wanted += short < 126 ? short : short === 126 ? b.readUInt16BE(2) : Number(b.readBigUInt64BE(2));
+        this.wanted += payloadLength(b);
       }
       if (b.length >= this.wanted && b.length >= start) {
         const end = this.wanted;

@@ -55,6 +55,7 @@ export interface WriteQueue {
    * for other writes it causes an `INVALID_INPUT` error.
    */
   retry(write: RefusedWrite, changes?: object): Promise<void>;
+  /** Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. */
   discard(write: QueuedWrite): Promise<void>;
   /** Connects the queue to a client. Only `createClient` calls this. */
   attach(core: Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run'>): AttachedQueue | undefined;

@@ -17,14 +17,22 @@ function compareText(a: string, b: string): number {
  */
 export function compareDigits(a: string, b: string): number {
   const sign = a[0] === '-' ? -1 : 1;
-  return sign !== (b[0] === '-' ? -1 : 1) ? sign : sign * (a.length - b.length || (a < b ? -1 : 1));
+  if (sign !== (b[0] === '-' ? -1 : 1)) {
+    return sign;
+  }
+  return sign * (a.length - b.length || (a < b ? -1 : 1));
 }
 
 /**
  * Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings,
  * and may compare as equal after rounding.
  */
-const compareNumbers = (a: Cell, b: Cell) => a === 'NaN' ? 1 : b === 'NaN' ? -1 : Number(a) - Number(b);
+const compareNumbers = (a: Cell, b: Cell) => {
+  if (a === 'NaN') {
+    return 1;
+  }
+  return b === 'NaN' ? -1 : Number(a) - Number(b);
+};
 
 function compareBytes(a: number[], b: number[]): number {
   const i = a.findIndex((byte, at) => byte !== b[at]);
@@ -70,7 +78,10 @@ export function compareRows(order: readonly OrderKey[], schema: readonly Column[
     for (const { column, compare, sign, nulls } of terms) {
       const [x, y] = [a[column] ?? null, b[column] ?? null];
       if (x !== y) {
-        const found = x === null ? nulls : y === null ? -nulls : sign * compare(x, y);
+        if (x === null) {
+          return nulls;
+        }
+        const found = y === null ? -nulls : sign * compare(x, y);
         if (found !== 0) {
           return found;
         }

@@ -147,8 +147,12 @@ export function createOutbox(
 
     async change(news, durability) {
       const ids = await database.change('writes', (all) =>
-        Promise.all(news.map(({ key, write, id = write?.id ?? known.get(key)?.id }) =>
-          write ? settled(id ? all.put(write, id) : all.add(write)) : id && settled(all.delete(id)))), durability);
+        Promise.all(news.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
+          if (write) {
+            return settled(id ? all.put(write, id) : all.add(write));
+          }
+          return id && settled(all.delete(id));
+        })), durability);
       outbox.tell(news.map((one, i) => one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one));
     },
 

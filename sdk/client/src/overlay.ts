@@ -127,7 +127,10 @@ export function createOverlay<T>(
   function defaultOf({ name, data_type }: Column, { at }: RowWrite): Cell {
     const value = rows.defaults?.[name] ?? null;
     const { function: call } = Object(value) as { function?: string };
-    return !call ? value : call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
+    if (!call) {
+      return value;
+    }
+    return call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
   }
 
   function make(layer: Layer<T>, old?: Entry<T>): Entry<T> {
@@ -208,12 +211,13 @@ export function createOverlay<T>(
       const known = kind === 'insert' ? row : toCells(keys);
       const id = rows.keys.every((name) => known[name] != null) ? idOf(known, rows.keys) : undefined;
       const there = entries().find((entry) => entry.key === after || idOf(entry.row, rows.keys) === id);
+      let since = Infinity;
+      if (kind === 'insert' && id === undefined) {
+        since = at < asOf ? 0 : rows.entries.reduce((most, entry) => Math.max(most, entry.rank + 1), 0);
+      }
       layers.set(key, {
-        write, row, id, isAnswered: false, rank: ++lastRank,
+        write, row, id, isAnswered: false, rank: ++lastRank, since,
         key: there?.key ?? after ?? id ?? key,
-        since: kind !== 'insert' || id !== undefined ? Infinity
-          : at < asOf ? 0
-          : rows.entries.reduce((most, entry) => Math.max(most, entry.rank + 1), 0),
       });
     },
     answer({ id }, row) {

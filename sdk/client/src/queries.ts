@@ -46,6 +46,7 @@ export type Answer = SqlResponse & QueryResponse;
 
 /** Methods that run statements. If a statement or the request fails, they reject with a `KalamError`. */
 export interface QueryCalls<S extends Tables<S> = AnyTables> {
+  /** Runs SQL with values for $1, $2 and so on, and returns the server's response with one result per statement. */
   query(sql: string, params?: Params, options?: RequestOptions): Promise<Answer>;
   /**
    * Runs a statement and returns its rows as plain objects. A TIMESTAMP is a `Date`, and a BIGINT is a string by
@@ -57,17 +58,21 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   sql<T = Record<string, unknown>>(text: string, params?: Params, options?: RequestOptions): Promise<T[]>;
   /** Returns the first row as an object of `KalamCellValue` cells, or null if there are no rows. */
   queryOne(sql: string, params?: Params, options?: RequestOptions): Promise<RowData | null>;
+  /** Returns all rows as objects of `KalamCellValue` cells. */
   queryAll(sql: string, params?: Params, options?: RequestOptions): Promise<RowData[]>;
   /** Returns all rows as `KalamRow` objects that are bound to `table`, so that their files have download URLs. */
   queryRows<T extends object = Record<string, JsonValue>>(
     sql: string, table: string, params?: Params, options?: RequestOptions): Promise<KalamRow<T>[]>;
+  /** Binds an existing row to `table`, so that its files have download URLs. */
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Answer>;
+  /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
   insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Answer>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
   update<Name extends TableName<S>>(
     table: Name, id: unknown, changes: Partial<S[Name]['new']>, options?: RequestOptions): Promise<Answer>;
+  /** Deletes the row whose column `id` has this value. */
   delete(table: TableName<S>, id: unknown, options?: RequestOptions): Promise<void>;
   /**
    * Runs the statements in one request and one transaction, and returns one result for each:

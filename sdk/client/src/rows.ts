@@ -129,8 +129,13 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     defaults = ack.defaults;
     const primary = keysOf(schema);
     const hasVersion = schema.some((column) => column.name === '_seq' && column.flags?.includes('uq'));
-    by = primary.length > 0 ? 'pk' : hasVersion ? '_seq' : 'values';
-    keys = by === 'pk' ? primary : by === '_seq' ? ['_seq'] : schema.map((column) => column.name);
+    if (primary.length > 0) {
+      by = 'pk';
+      keys = primary;
+    } else {
+      by = hasVersion ? '_seq' : 'values';
+      keys = hasVersion ? ['_seq'] : schema.map((column) => column.name);
+    }
     const order = ack.order ?? [];
     hidden = order.filter((term) => term.hidden).map((term) => term.column);
     const compareColumns = compareRows(order, schema);

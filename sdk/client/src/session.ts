@@ -1,4 +1,4 @@
-// The login and the connection, as an application sees them.
+// The public methods that manage the login and the connection.
 /// <reference lib="esnext.disposable" preserve="true" />
 import type { AuthCredentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
@@ -28,6 +28,7 @@ export interface SessionCalls {
    * the server is unreachable, the local data is still deleted and the promise rejects.
    */
   logout(): Promise<void>;
+  /** An alias of `disconnect`. */
   shutdown(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 

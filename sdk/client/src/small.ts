@@ -17,6 +17,7 @@ export interface SmallLiveOptions extends Omit<LiveQuery, 'sql'> {
 }
 
 export interface SmallClient {
+  /** Runs SQL with values for $1, $2 and so on, and returns the server's response. Rejects with a `KalamError`. */
   query(sql: string, params?: readonly unknown[], options?: Omit<RequestOptions, 'reason'>): Promise<SqlResponse>;
   /**
    * Calls `callback` with all rows, initially and after every change. Resolves to a function that ends the query, or

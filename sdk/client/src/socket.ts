@@ -20,14 +20,14 @@ import { log, LogLevel, type LogOptions } from './log.js';
 import type { Servers } from './servers.js';
 import { openWire, type Wire } from './wire.js';
 
-export type SocketState = 'idle' | 'asking' | 'joining' | 'open' | 'waiting';
+export type SocketState = 'idle' | 'login' | 'joining' | 'open' | 'waiting';
 
 const transitions: Record<SocketState, readonly SocketState[]> = {
-  idle: ['asking'],
-  asking: ['joining', 'waiting', 'idle'],
+  idle: ['login'],
+  login: ['joining', 'waiting', 'idle'],
   joining: ['open', 'waiting', 'idle'],
   open: ['open', 'joining', 'waiting', 'idle'],
-  waiting: ['asking', 'idle'],
+  waiting: ['login', 'idle'],
 };
 
 export interface ConnectionError {
@@ -133,7 +133,7 @@ export function createSocket(
   }
 
   async function open(): Promise<void> {
-    enter('asking');
+    enter('login');
     const mine = current;
     try {
       const next = await tokens.fresh(refusals > 0 ? token : undefined);

@@ -54,10 +54,14 @@ export interface Watch<T, New = Partial<T>> {
   /** Reloads the rows, which also recovers from an error. The current rows remain until the new ones arrive. */
   refetch(): void;
 
-  // Each is seen at once, resolves to the row as it was written, and is taken back when the server refuses.
+  /**
+   * Inserts a row optimistically: it is visible immediately, and the promise resolves to the row as the server stored
+   * it. If the server rejects the write, it is rolled back and the promise rejects with a `KalamError`.
+   */
   insert(row: New): Promise<Watched<T>>;
   /** Updates a row optimistically, like `insert`. Resolves to undefined if the row no longer exists. */
   update(target: Target, changes: Partial<New>): Promise<Watched<T> | undefined>;
+  /** Deletes a row optimistically, like `insert`. Resolves to the deleted row, or to undefined if there was none. */
   remove(target: Target): Promise<Watched<T> | undefined>;
 }
 
@@ -75,9 +79,9 @@ export interface Device {
   /** Returns the single-row writes that are waiting for the server, in order. */
   waiting(): Promise<readonly RowWrite[]>;
   /** Returns the cached rows of a query, if any. */
-  load(question: string): Promise<Kept | undefined>;
+  load(queryKey: string): Promise<Kept | undefined>;
   /** Caches the rows of a query, or deletes its cached rows if `rows` is undefined. */
-  save(question: string, rows?: Kept): Promise<void>;
+  save(queryKey: string, rows?: Kept): Promise<void>;
 }
 export interface Kept extends Preloaded {
   /** The time at which the rows were last known to be current, in milliseconds since 1970. */

@@ -32,7 +32,7 @@ interface Relay {
 /**
  * Multiplexes the tabs over one socket. Each subscription id that is sent to the server is prefixed with the tab's id.
  */
-function createRelay(create: (events: SocketEvents) => Socket, tell: (told: Told, to?: string) => void): Relay {
+function createRelay(create: (events: SocketEvents) => Socket, tell: (event: Told, to?: string) => void): Relay {
   const subscriptions = new Set<string>();
   const syncs = new Map<number, { tab: string; id: number }>();
   let count = 0;
@@ -102,27 +102,27 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
   let relay: Relay | undefined; // set while this tab is the leader
   let leave = () => {};
 
-  function hear(told: Told): void {
-    if (told.is === 'opened' && state !== 'idle') {
+  function hear(event: Told): void {
+    if (event.is === 'opened' && state !== 'idle') {
       state = 'open';
-      events.opened(told.user);
-    } else if (told.is === 'message' && state === 'open') {
-      events.message(told.message);
-    } else if (told.is === 'lost' && state === 'open') {
+      events.opened(event.user);
+    } else if (event.is === 'message' && state === 'open') {
+      events.message(event.message);
+    } else if (event.is === 'lost' && state === 'open') {
       state = 'joining';
       events.lost();
-    } else if (told.is === 'failed' && state !== 'idle') {
+    } else if (event.is === 'failed' && state !== 'idle') {
       close();
-      events.failed(new KalamError(told.code, told.text));
+      events.failed(new KalamError(event.code, event.text));
     }
   }
 
-  function tell(told: Told, to?: string): void {
+  function tell(event: Told, to?: string): void {
     if (to !== me) {
-      channel?.postMessage({ told, to } satisfies Letter);
+      channel?.postMessage({ told: event, to } satisfies Letter);
     }
     if (!to || to === me) {
-      hear(told);
+      hear(event);
     }
   }
 

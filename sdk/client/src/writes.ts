@@ -56,8 +56,10 @@ export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite
  * RETURNING.
  */
 export function writtenRow({ results: [result] }: SqlResponse): Row | null | undefined {
-  return !result || !('schema' in result) ? undefined
-    : result.rows[0] ? byColumn(result.schema, (cell) => cell)(result.rows[0]) : null;
+  if (!result || !('schema' in result)) {
+    return undefined;
+  }
+  return result.rows[0] ? byColumn(result.schema, (cell) => cell)(result.rows[0]) : null;
 }
 
 export function createWrites(namespace = 'default'): Writes {

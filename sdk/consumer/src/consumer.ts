@@ -1,7 +1,7 @@
 // The loop of a worker. It fetches messages and passes them to the handler concurrently, but in order for each key.
 // Each message is acknowledged individually. When the loop stops, it releases the messages that it has not started.
 import {
-  core, type Client, type ConsumeResponse as Answer, type KalamError, type SqlStatement, type TopicRenewResponse,
+  core, type Client, type ConsumeResponse as Batch, type KalamError, type SqlStatement, type TopicRenewResponse,
 } from '@kalamdb/client';
 import { readMessage, startOnWire, type ConsumeMessage, type ConsumeRequest, type ConsumeResponse }
   from './messages.js';
@@ -62,7 +62,7 @@ const ask = <T>(client: Client, what: string, body: object, signal?: AbortSignal
 export async function consumeBatch<T>(client: Client, consumer: string, request: ConsumeRequest, signal?: AbortSignal):
   Promise<ConsumeResponse<T>> {
   const { topic, group_id, start, batch_size = 10, partition_id, timeout_seconds = 0 } = request;
-  const { messages, next_offset, has_more } = await ask<Answer>(client, 'consume', {
+  const { messages, next_offset, has_more } = await ask<Batch>(client, 'consume', {
     topic_id: topic, group_id, consumer_id: consumer, start: startOnWire(start), limit: batch_size, partition_id,
     timeout_seconds,
   }, signal);

@@ -62,7 +62,10 @@ export function startOnWire(start: ConsumeStart = 'latest'): 'Latest' | 'Earlies
   if (typeof start === 'string') {
     return start.toLowerCase() === 'earliest' ? 'Earliest' : 'Latest';
   }
-  return { Offset: typeof start === 'number' ? start : 'offset' in start ? start.offset : start.Offset };
+  if (typeof start === 'number') {
+    return { Offset: start };
+  }
+  return { Offset: 'offset' in start ? start.offset : start.Offset };
 }
 
 export function readMessage<T>(group_id: string, message: TopicMessage): ConsumeMessage<T> {

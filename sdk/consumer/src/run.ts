@@ -83,6 +83,7 @@ export interface RunConsumerOptions<T> {
    */
   orderBy?(message: ConsumeMessage<T>): unknown;
 
+  /** Handles one message. If it throws, it is called again according to `retry`. */
   onChange?: Handler<RunContext, [change: Change<T>]>;
   /** A legacy form of `onChange`. */
   onRow?: Handler<OlderContext<T>, [row: T, change: Change<T>]>;

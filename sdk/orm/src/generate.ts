@@ -50,9 +50,13 @@ function defaultOf({ default_value: given }: ColumnRow): string {
   if (given === 'None') {
     return '';
   }
-  const sql = 'FunctionCall' in given ? given.FunctionCall.name.replace(/^\w+$/, '$&()')
-    : typeof given.Literal === 'string' ? `'${given.Literal.replaceAll("'", "''")}'`
-    : String(given.Literal).toUpperCase();
+  let sql: string;
+  if ('FunctionCall' in given) {
+    sql = given.FunctionCall.name.replace(/^\w+$/, '$&()');
+  } else {
+    const { Literal: literal } = given;
+    sql = typeof literal === 'string' ? `'${literal.replaceAll("'", "''")}'` : String(literal).toUpperCase();
+  }
   return `.default(sql\`${sql.replace(/[\\`]|\$\{/g, '\\$&')}\`)`;
 }
 
@@ -110,7 +114,8 @@ export async function generateSchema(client: Queryable, options: GenerateOptions
     const { column_name: name, is_nullable, is_primary_key, column_comment } = column;
     const [builder, more] = builderOf(column.data_type, bigIntMode);
     used.add(builder);
-    const rule = is_primary_key ? '.primaryKey()' : is_nullable ? '' : '.notNull()';
+    const notNull = is_nullable ? '' : '.notNull()';
+    const rule = is_primary_key ? '.primaryKey()' : notNull;
     return `${comment(column_comment, '  ')}  ${identifier.test(name) ? name : text(name)}: ` +
       `${builder}(${text(name)}${more ? `, ${more}` : ''})${rule}${defaultOf(column)},\n`;
   }

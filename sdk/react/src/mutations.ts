@@ -63,8 +63,8 @@ export function useMutationState(): [MutationState, Dispatch<MutationAction>] {
  * Returns write methods and their state. A write to the table of one of the `watches` is shown there optimistically.
  */
 export function useMutationActions(
-  given?: Client, watches?: readonly Watch<Columns>[]): MutationState & MutationActions {
-  const client = useKalamClient(given);
+  explicit?: Client, watches?: readonly Watch<Columns>[]): MutationState & MutationActions {
+  const client = useKalamClient(explicit);
   const [state, dispatch] = useMutationState();
 
   const actions = useMemo(() => {

@@ -61,7 +61,10 @@ export class Site {
       const name = path === '/' ? '/index.html' : path;
       const file = files[name.slice(1)];
       const type = `${types[name.split('.').at(-1)!]}; charset=utf-8`;
-      const status = file !== undefined ? 200 : name === '/favicon.ico' ? 204 : 404;
+      let status = 200;
+      if (file === undefined) {
+        status = name === '/favicon.ico' ? 204 : 404;
+      }
       response.writeHead(status, { 'content-type': type, 'content-security-policy': policy });
       response.end(file);
     });

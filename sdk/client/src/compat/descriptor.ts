@@ -84,14 +84,21 @@ export function createRawSqlLiveDescriptor<T = RowData>(
 
 function valueOf(row: unknown, column: string): unknown {
   const value = (row as Record<string, unknown>)[column];
-  return !(value instanceof KalamCellValue) ? value
-    : value.type === 'Text' ? value.asString()
-    : value.asBigInt() ?? value.asFloat() ?? value.asString();
+  if (!(value instanceof KalamCellValue)) {
+    return value;
+  }
+  return value.type === 'Text' ? value.asString() : value.asBigInt() ?? value.asFloat() ?? value.asString();
 }
 
 /** Compares two values. NULL sorts after all other values, as in SQL. */
 function compare(a: unknown, b: unknown): number {
-  return a === b ? 0 : a == null ? (b == null ? 0 : 1) : b == null || a < b ? -1 : a > b ? 1 : 0;
+  if (a == null) {
+    return b == null ? 0 : 1;
+  }
+  if (b == null || a < b) {
+    return -1;
+  }
+  return a > b ? 1 : 0;
 }
 
 export function projectLiveRows<T>(

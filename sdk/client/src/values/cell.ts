@@ -67,7 +67,10 @@ export class KalamCellValue {
 
   /** Returns the value as a string. Objects and arrays are formatted as JSON. */
   asString(): string | null {
-    return this.isNull() ? null : typeof this.value === 'object' ? JSON.stringify(this.value) : String(this.value);
+    if (this.isNull()) {
+      return null;
+    }
+    return typeof this.value === 'object' ? JSON.stringify(this.value) : String(this.value);
   }
   /** Returns the value truncated to an integer. A BIGINT above 2^53 is rounded, so use `asBigInt` for those. */
   asInt(): number | null {
@@ -79,10 +82,13 @@ export class KalamCellValue {
   }
   asBool(): boolean | null {
     const text = String(this.value);
-    return this.isNumber() ? this.value !== 0
-      : /^(true|1)$/i.test(text) ? true
-      : /^(false|0)$/i.test(text) ? false
-      : null;
+    if (this.isNumber()) {
+      return this.value !== 0;
+    }
+    if (/^(true|1)$/i.test(text)) {
+      return true;
+    }
+    return /^(false|0)$/i.test(text) ? false : null;
   }
   asBigInt(): bigint | null {
     return toBigInt(this.value);

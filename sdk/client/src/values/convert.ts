@@ -28,7 +28,10 @@ export function toBigInt(value: unknown): bigint | null {
  */
 function toMillis(value: unknown, n: number): number {
   const us = typeof value === 'string' && toBigInt(value);
-  return us ? Number((us < 0 ? us - 999n : us) / 1000n) : Math.floor(n / 1000);
+  if (us) {
+    return Number((us < 0 ? us - 999n : us) / 1000n);
+  }
+  return Math.floor(n / 1000);
 }
 
 /** Converts a timestamp in microseconds or milliseconds, a DATE, or an ISO string to a `Date`. */

@@ -78,10 +78,13 @@ export class FileRef {
   /** Returns the file type for display: `Image`, `Video`, `Audio`, `PDF Document`, or a name such as `ZIP File`. */
   getTypeDescription(): string {
     const [kind, format] = this.mime.split('/');
-    return /^(image|video|audio)$/.test(kind) ? kind[0].toUpperCase() + kind.slice(1)
-      : this.isPdf() ? 'PDF Document'
-      : format ? `${format.toUpperCase()} File`
-      : 'File';
+    if (/^(image|video|audio)$/.test(kind)) {
+      return kind[0].toUpperCase() + kind.slice(1);
+    }
+    if (this.isPdf()) {
+      return 'PDF Document';
+    }
+    return format ? `${format.toUpperCase()} File` : 'File';
   }
 
   toObject(): FileRefData {

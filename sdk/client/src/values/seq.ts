@@ -10,8 +10,10 @@ export class SeqId {
 
   private constructor(private readonly value: bigint) {}
 
+  /** Throws a `TypeError` if `value` is not an integer or a string that contains one. */
   static from(value: SeqId | bigint | number | string): SeqId {
-    const n = value instanceof SeqId ? value.value : typeof value === 'bigint' ? value : toBigInt(value);
+    const raw = value instanceof SeqId ? value.value : value;
+    const n = typeof raw === 'bigint' ? raw : toBigInt(raw);
     if (n === null) {
       throw new TypeError(`Not a _seq: ${String(value)}`);
     }
@@ -60,6 +62,9 @@ export class SeqId {
     return this.value === other.value;
   }
   compareTo(other: SeqId): number {
-    return this.value < other.value ? -1 : this.value > other.value ? 1 : 0;
+    if (this.value < other.value) {
+      return -1;
+    }
+    return this.value > other.value ? 1 : 0;
   }
 }
