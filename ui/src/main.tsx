@@ -9,7 +9,10 @@ import './look/frame.css';
 
 function App() {
   const { state } = session.value;
-  return state === 'in' ? <Frame /> : state === 'starting' ? null : <Login />;
+  if (state === 'starting') {
+    return null;
+  }
+  return state === 'in' ? <Frame /> : <Login />;
 }
 
 render(<App />, document.getElementById('app')!);

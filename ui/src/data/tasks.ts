@@ -23,6 +23,8 @@ export function statementOf(type: string, what: string, path = '', storage = '',
 /** Returns the statement that repeats a flush, compaction or backup job, or undefined for other jobs. */
 export function againOf({ job_type: type, parameters }: Job): string | undefined {
   const { table_id: table, namespace = '', path, storage } = (parameters ?? {}) as Record<string, string | undefined>;
-  return (type === 'flush' || type === 'compact') && table ? statementOf(type, table)
-    : type === 'backup' && path ? statementOf(type, namespace ?? '', path, storage) : undefined;
+  if ((type === 'flush' || type === 'compact') && table) {
+    return statementOf(type, table);
+  }
+  return type === 'backup' && path ? statementOf(type, namespace ?? '', path, storage) : undefined;
 }

@@ -20,14 +20,22 @@ export function duration(ms: number): string {
   const seconds = ms / 1000;
   const minutes = Math.floor(seconds / 60);
   const hours = Math.floor(minutes / 60);
-  return ms < 1 ? `${ms.toFixed(2)} ms`
-    : ms < 10 ? `${Number(ms.toFixed(1))} ms`
-    : ms < 1000 ? `${Math.round(ms)} ms`
-    : seconds < 10 ? `${Number(seconds.toFixed(1))} s`
-    : seconds < 60 ? `${Math.round(seconds)} s`
-    : hours < 1 ? `${minutes} min`
-    : hours < 24 ? `${hours} h${minutes % 60 ? ` ${minutes % 60} min` : ''}`
-    : counted(Math.floor(hours / 24), 'day');
+  if (ms < 1) {
+    return `${ms.toFixed(2)} ms`;
+  }
+  if (ms < 1000) {
+    return `${ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms)} ms`;
+  }
+  if (seconds < 60) {
+    return `${seconds < 10 ? Number(seconds.toFixed(1)) : Math.round(seconds)} s`;
+  }
+  if (hours < 1) {
+    return `${minutes} min`;
+  }
+  if (hours < 24) {
+    return `${hours} h${minutes % 60 ? ` ${minutes % 60} min` : ''}`;
+  }
+  return counted(Math.floor(hours / 24), 'day');
 }
 
 /** Formats a size in decimal units (powers of 1000), such as `1.5 MB`. */
@@ -53,7 +61,10 @@ export function programOf(agent: string): string {
 export function day(date: Date): string {
   const dayOf = (at: Date) => moment(at).text.slice(0, 10);
   const [text, now] = [dayOf(date), Date.now()];
-  return text === dayOf(new Date(now)) ? 'Today' : text === dayOf(new Date(now - 86_400_000)) ? 'Yesterday' : text;
+  if (text === dayOf(new Date(now))) {
+    return 'Today';
+  }
+  return text === dayOf(new Date(now - 86_400_000)) ? 'Yesterday' : text;
 }
 
 /**

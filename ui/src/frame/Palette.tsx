@@ -69,7 +69,11 @@ function fit(text: string, words: string[]): number {
     if (at < 0) {
       return 0;
     }
-    sum += at === 0 ? 4 : /\W|_/.test(text[at - 1]!) ? 2 : 1;
+    if (at === 0) {
+      sum += 4;
+    } else {
+      sum += /\W|_/.test(text[at - 1]!) ? 2 : 1;
+    }
   }
   return sum / (1 + text.length / 1000);
 }

@@ -38,10 +38,16 @@ const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 /** Returns the link to the page for the entry's target, if there is one. */
 function placeOf({ action, target }: Entry): string | undefined {
   const name = whatOf(target);
-  return target.startsWith('user:') ? href('users', name)
-    : target.startsWith('storage:') ? href('storage', 'place', name)
-    : action.endsWith('_TOPIC') ? href('topics', name)
-    : /_(TABLE|INDEX|VIEW)$/.test(action) ? href('data', name) : undefined;
+  if (target.startsWith('user:')) {
+    return href('users', name);
+  }
+  if (target.startsWith('storage:')) {
+    return href('storage', 'place', name);
+  }
+  if (action.endsWith('_TOPIC')) {
+    return href('topics', name);
+  }
+  return /_(TABLE|INDEX|VIEW)$/.test(action) ? href('data', name) : undefined;
 }
 
 function Detail({ entry }: { entry: Entry }) {

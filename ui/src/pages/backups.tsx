@@ -119,12 +119,18 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
   );
 }
 
-const State = ({ job }: { job: Job }) => (
-  job.progress !== null ? <Progress percent={job.progress} />
-    : job.status === 'completed' ? <span class="quiet">{doingOf(job)}</span>
-    : isActive(job) ? <span class="now">{job.status}</span>
-    : <span class="bad" title={job.exception_trace ?? ''}>{job.exception_trace ?? job.status}</span>
-);
+function State({ job }: { job: Job }) {
+  if (job.progress !== null) {
+    return <Progress percent={job.progress} />;
+  }
+  if (job.status === 'completed') {
+    return <span class="quiet">{doingOf(job)}</span>;
+  }
+  if (isActive(job)) {
+    return <span class="now">{job.status}</span>;
+  }
+  return <span class="bad" title={job.exception_trace ?? ''}>{job.exception_trace ?? job.status}</span>;
+}
 
 export default function Backups() {
   const jobs = useSql<Job>(BACKUPS, [], { live: true });

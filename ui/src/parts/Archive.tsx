@@ -126,7 +126,9 @@ export function Archive({ name }: { name: string }) {
       </States>
       {file && <FileValues table={name} file={file} close={() => look(undefined)} />}
       {act && (
-        <Act title={`${act} table`} sql={`STORAGE ${acts[act].word} TABLE ${table}`} close={() => setAct(undefined)}>
+        <Act
+          title={`${act} table`} sql={`STORAGE ${acts[act].word} TABLE ${table}`} close={() => setAct(undefined)}
+        >
           <p>{acts[act].about}</p>
         </Act>
       )}

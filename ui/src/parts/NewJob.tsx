@@ -61,8 +61,15 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   const ofUser = what === ALL_OF_USER;
   const isTheirs = ofUser || one?.kind === 'user';
   const ready = copies ? path.trim() && !(isTheirs && !user) : what;
-  const target = ofUser ? quoteText(user) : isTheirs ? `${what} FOR USER ${quoteText(user)}` : what;
-  const type = ofUser ? 'restore_user' : one ? 'restore_table' : task;
+  let target = what;
+  let type: string = task;
+  if (ofUser) {
+    target = quoteText(user);
+    type = 'restore_user';
+  } else if (one) {
+    target = isTheirs ? `${what} FOR USER ${quoteText(user)}` : what;
+    type = 'restore_table';
+  }
   const replaced = ofUser ? typed : what || 'everything';
   const backedUp = task === 'restore' ? [...namespaces, ...archived] : namespaces;
 

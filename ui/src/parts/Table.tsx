@@ -51,10 +51,11 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wet
         <tr>
           {columns.map((column, i) => {
             const down = order?.by === i ? order.down : undefined;
+            const direction = down ? 'descending' : 'ascending';
             return (
               <th
                 key={column.title} scope="col" class={kind(column)}
-                aria-sort={down === undefined ? undefined : down ? 'descending' : 'ascending'}
+                aria-sort={down === undefined ? undefined : direction}
               >
                 {!column.sort ? column.title : (
                   <button type="button" onClick={() => setOrder({ by: i, down: !(down ?? !column.number) })}>

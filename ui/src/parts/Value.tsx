@@ -46,6 +46,7 @@ export interface ValueProps {
 
 export function Value({ column, text, note, href, close }: ValueProps) {
   const file = column.data_type === 'File' ? FileRef.from(text) : null;
+  const isJson = /^(Json|File)$/.test(String(column.data_type));
   return (
     <Dialog title={file?.name ?? column.name} wide close={close}>
       <div class="value">
@@ -56,7 +57,7 @@ export function Value({ column, text, note, href, close }: ValueProps) {
         </p>
         {file && href && file.mime.startsWith('image/') && <img src={href} alt={file.name} />}
         <pre tabIndex={0} class={text === null ? 'quiet' : undefined}>
-          {text === null ? 'NULL' : /^(Json|File)$/.test(String(column.data_type)) ? layOut(text) : text}
+          {text !== null && isJson ? layOut(text) : text ?? 'NULL'}
         </pre>
         <p class="acts">
           {text !== null && <Button icon="copy" onClick={() => void copyText(text)}>Copy</Button>}

@@ -53,13 +53,19 @@ function Between({ close }: { close: () => void }) {
   );
 }
 
+function describe({ from, to }: Span): string {
+  if (+to === +EVER.to) {
+    return +from === +EVER.from ? 'Any time' : `Since ${short(from)}`;
+  }
+  return +from === +EVER.from ? `Until ${short(to)}` : `${short(from)} to ${short(to)}`;
+}
+
 export function When() {
   const [asking, ask] = useState(false);
   const { from, to } = chosenSpan();
   const any = +from === +EVER.from && +to === +EVER.to;
   const since = (title: string, ms: number) => ({ title, run: () => choose({ from: new Date(Date.now() - ms) }) });
-  const title = any ? 'Any time' : +to === +EVER.to ? `Since ${short(from)}`
-    : +from === +EVER.from ? `Until ${short(to)}` : `${short(from)} to ${short(to)}`;
+  const title = describe({ from, to });
   return (
     <span class="when">
       <Menu

@@ -41,7 +41,12 @@ function decode(png: Buffer): Pixels {
       const [left, up, corner] = [i < step ? 0 : now[i - step]!, above[i]!, i < step ? 0 : above[i - step]!];
       const guess = left + up - corner;
       const [a, b, c] = [Math.abs(guess - left), Math.abs(guess - up), Math.abs(guess - corner)];
-      const paeth = a <= b && a <= c ? left : b <= c ? up : corner;
+      let paeth = corner;
+      if (a <= b && a <= c) {
+        paeth = left;
+      } else if (b <= c) {
+        paeth = up;
+      }
       now[i]! += [0, left, up, (left + up) >> 1, paeth][filter]!;
     }
     for (let x = 0; x < width; x++) {

@@ -38,8 +38,12 @@ export function RowName({ row: { tableName, key } }: { row: Pick<ChangedRow, 'ta
   );
 }
 
-const textOf = (value: unknown = null) =>
-  (value === null ? null : value === '' ? "''" : typeof value === 'string' ? value : JSON.stringify(value));
+function textOf(value: unknown = null): string | null {
+  if (value === null) {
+    return null;
+  }
+  return typeof value === 'string' ? value || "''" : JSON.stringify(value);
+}
 
 /** Returns true if the string contains words. Other values, such as numbers and times, are compared as a whole. */
 const hasWords = (text: string | null): text is string => /\p{L}{2}/u.test(text ?? '');
@@ -58,6 +62,20 @@ function Changed({ before, after }: { before: string | null; after: string | nul
 }
 
 const signs = { insert: ['+', 'added'], update: ['~', 'changed'], delete: ['−', 'deleted'] };
+
+function CellDiff({ operation, old, now }: {
+  operation: ChangedRow['operation'];
+  old: string | null;
+  now: string | null;
+}) {
+  if (operation === 'insert') {
+    return <ins><Said text={now!} /></ins>;
+  }
+  if (operation === 'delete') {
+    return <del><Said text={old!} /></del>;
+  }
+  return old === now ? <span class="quiet"><Said text={now!} /></span> : <Changed before={old} after={now} />;
+}
 
 function Row({ row }: { row: ChangedRow }) {
   const { operation, before, after } = row;
@@ -78,10 +96,7 @@ function Row({ row }: { row: ChangedRow }) {
           <div key={name}>
             <dt>{name}</dt>
             <dd>
-              {operation === 'insert' ? <ins><Said text={now!} /></ins>
-                : operation === 'delete' ? <del><Said text={old!} /></del>
-                : old === now ? <span class="quiet"><Said text={now!} /></span>
-                : <Changed before={old} after={now} />}
+              <CellDiff operation={operation} old={old} now={now} />
             </dd>
           </div>
         ))}

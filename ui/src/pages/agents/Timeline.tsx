@@ -64,6 +64,16 @@ const tools = new Map<string, [IconName, string, string]>([
   ['stream', ['live', 'used a stream', 'use a stream']],
 ]);
 
+function kindOf(call?: Call, change?: Change): string {
+  if (call?.error) {
+    return 'refused';
+  }
+  if (!change) {
+    return 'call';
+  }
+  return change.undoneBy ? 'undone' : 'change';
+}
+
 interface Acts {
   agents: Agents;
   busy?: boolean;
@@ -79,7 +89,8 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
   const [asked, setAsked] = useState<boolean>();
   const isOpen = asked ?? opens;
   const [hasSql, setSql] = useState(false);
-  const tool = change?.isUndo ? 'undo' : change ? 'write' : call!.tool;
+  const changeTool = change?.isUndo ? 'undo' : 'write';
+  const tool = change ? changeTool : call!.tool;
   const [icon, did, tried] = tools.get(tool) ?? ['sql', `called ${tool}`, `call ${tool}`];
   const who = (change ?? call)!.tokenName ?? (change!.actor || 'somebody');
   const reason = change?.reason ?? call?.reason;
@@ -90,7 +101,7 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
   const touched = call ? call.rowsWritten || call.rowsRead : 0;
   const statements = call && (hasSql || !change) ? statementsOf(call) : [];
   return (
-    <li data-kind={call?.error ? 'refused' : !change ? 'call' : change.undoneBy ? 'undone' : 'change'}>
+    <li data-kind={kindOf(call, change)}>
       <time class="quiet num" dateTime={at.toISOString()} title={other}>{time.slice(11)}</time>
       <i><Icon name={call?.error ? 'warning' : icon} /></i>
       <div>

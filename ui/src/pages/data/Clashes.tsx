@@ -14,6 +14,7 @@ function Versions({ view, edit }: { view: View; edit: Edit }) {
     (of ? toText(of[name], columns.find((column) => column.name === name)!.type) ?? 'NULL' : '');
   const differ = columns.map(({ name }) => name).filter((name) => !name.startsWith('_') &&
     (name in values || (theirs && shown(theirs, name) !== shown(row.values, name))));
+  const yours = (name: string) => (name in values ? values[name] ?? 'NULL' : shown(theirs, name));
   const key = keysOf(view.table).map((name) => `${name} ${String(row.values[name])}`).join(', ');
   return (
     <section class="versions" aria-label={key}>
@@ -27,7 +28,7 @@ function Versions({ view, edit }: { view: View; edit: Edit }) {
             {differ.map((name) => (
               <tr key={name}>
                 <th scope="row">{name}</th><td>{shown(row.values, name)}</td><td>{shown(theirs, name)}</td>
-                <td>{gone ? 'deleted' : name in values ? values[name] ?? 'NULL' : shown(theirs, name)}</td>
+                <td>{gone ? 'deleted' : yours(name)}</td>
               </tr>
             ))}
           </tbody>

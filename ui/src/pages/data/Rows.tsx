@@ -83,9 +83,9 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   const writing: GridEdits = {
     draft(row, column): Draft | undefined {
       const { name } = columns[column]!;
-      const fresh = added[row];
-      if (fresh) {
-        const text = fresh.values[name];
+      const newRow = added[row];
+      if (newRow) {
+        const text = newRow.values[name];
         const { default: otherwise, nullable } = table.columns.find((one) => one.name === name)!;
         const needed = !otherwise && !nullable;
         return text === undefined

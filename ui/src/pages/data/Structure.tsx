@@ -42,6 +42,13 @@ interface Version {
 
 const readsAll = 'Reads every row of the table, while writers wait.';
 
+function constraintOf(column: Described): string {
+  if (column.is_primary_key) {
+    return 'primary key';
+  }
+  return column.is_nullable ? '' : 'not null';
+}
+
 function columnSteps(table: string, column: Described): Step[] {
   const name = quoteName(column.column_name);
   const alter = `ALTER TABLE ${table}`;
@@ -90,7 +97,8 @@ export function Structure({ table }: { table: DataTable }) {
    * before the catalog is reloaded.
    */
   function leave(now?: DataTable): void {
-    tables.value = tables.peek()!.flatMap((one) => (one !== table ? [one] : now ? [now] : []));
+    const replacement = now ? [now] : [];
+    tables.value = tables.peek()!.flatMap((one) => (one === table ? replacement : [one]));
     go(now ? href('data', nameOf(now), 'structure') : href('data'), { replace: true });
   }
 
@@ -145,7 +153,7 @@ export function Structure({ table }: { table: DataTable }) {
                 { title: 'Type', show: (one) => <code class="quiet">{one.data_type.toLowerCase()}</code> },
                 {
                   title: 'Constraint',
-                  show: (one) => (one.is_primary_key ? 'primary key' : one.is_nullable ? '' : 'not null'),
+                  show: constraintOf,
                 },
                 { title: 'Default', spare: true, show: (one) => <code class="quiet">{one.column_default}</code> },
                 {
@@ -262,9 +270,10 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
                 { title: 'Columns', show: (one) => <code class="quiet">{one.columns}</code> },
                 {
                   title: 'Kind', wide: true,
-                  show: ({ is_primary: primary, is_unique: unique, method, state }) =>
-                    `${primary ? 'Primary key' : unique ? kinds.unique : kinds[method]}` +
-                    `${state === 'ready' ? '' : `, ${state}`}`,
+                  show: ({ is_primary: primary, is_unique: unique, method, state }) => {
+                    const kind = unique ? kinds.unique : kinds[method];
+                    return `${primary ? 'Primary key' : kind}${state === 'ready' ? '' : `, ${state}`}`;
+                  },
                 },
                 {
                   title: '', show: (one) => !one.is_primary && (
@@ -383,12 +392,14 @@ function Versions({ of: all }: { of: Version[] }) {
   const rows = numbers.map((number) => {
     const columns = all.filter((one) => one.schema_version === number);
     const changed = columns.filter(({ change }) => change);
-    return {
-      number, at: columns[0]!.created_at,
-      change: changed.length === 0 ? 'table options' : changed.every(({ change }) => change === 'created')
-        ? `created with ${counted(changed.filter((one) => !one.column_name.startsWith('_')).length, 'column')}`
-        : changed.map((one) => `${one.column_name} ${one.change}`).join(', '),
-    };
+    const at = columns[0]!.created_at;
+    if (changed.length === 0) {
+      return { number, at, change: 'table options' };
+    }
+    const change = changed.every((one) => one.change === 'created')
+      ? `created with ${counted(changed.filter((one) => !one.column_name.startsWith('_')).length, 'column')}`
+      : changed.map((one) => `${one.column_name} ${one.change}`).join(', ');
+    return { number, at, change };
   });
   return (
     <Table

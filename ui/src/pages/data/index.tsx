@@ -60,6 +60,16 @@ function Head({ view, part = 'rows' }: { view: View; part?: string }) {
   );
 }
 
+function Section({ part, name, table }: { part: string; name: string; table: Table }) {
+  if (part === 'structure') {
+    return <Structure key={name} table={table} />;
+  }
+  if (part === 'policies') {
+    return <Policies key={name} table={table} />;
+  }
+  return <div class="structure"><Archive name={name} /></div>;
+}
+
 export default function Data() {
   const [name, part = 'rows'] = route.value.rest;
   const [creates, setCreates] = useState(route.value.query.has('new'));
@@ -106,9 +116,7 @@ export default function Data() {
           {view && part !== 'rows' && (
             <>
               <header class="data-head"><Head view={view} part={part} /></header>
-              {part === 'structure' ? <Structure key={name} table={view.table} />
-                : part === 'policies' ? <Policies key={name} table={view.table} />
-                : <div class="structure"><Archive name={name!} /></div>}
+              <Section part={part} name={name!} table={view.table} />
             </>
           )}
           {all && name && !table && <Empty title={`There is no table ${name}`} />}

@@ -30,7 +30,10 @@ const rankOf = ({ status }: Job) => (ranks.includes(status) ? ranks.indexOf(stat
 
 function Took({ job: { started_at: from, finished_at: to } }: { job: Job }) {
   const now = useNow();
-  return <>{from ? duration((to ? +to : Math.max(now, +from)) - +from) : '–'}</>;
+  if (!from) {
+    return <>{'–'}</>;
+  }
+  return <>{duration((to ? +to : Math.max(now, +from)) - +from)}</>;
 }
 
 function State({ job }: { job: Job }) {

@@ -72,9 +72,12 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
       {
         ...quiet, size: 24, grid: { show: false }, space: 64,
         incrs: [5, 10, 30, MINUTE, 2 * MINUTE, 5 * MINUTE, 10 * MINUTE, 15 * MINUTE],
-        values: ({ scales: { x } }, all, __, ___, step) => all.map((at) =>
-          (Math.min(x!.max! - at, at - x!.min!) < (x!.max! - x!.min!) * LABEL_SHARE ? ''
-            : moment(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16))),
+        values: ({ scales: { x } }, all, __, ___, step) => all.map((at) => {
+          if (Math.min(x!.max! - at, at - x!.min!) < (x!.max! - x!.min!) * LABEL_SHARE) {
+            return '';
+          }
+          return moment(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16);
+        }),
       },
       {
         ...quiet, size: 58, space: 34, grid: { stroke: colour('--line'), width: 1 }, values: (_, all) => all.map(show),

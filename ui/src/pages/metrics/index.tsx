@@ -72,7 +72,8 @@ const groups: Record<string, ChartOf[]> = {
 };
 
 const figures = [...new Set(Object.values(groups).flat().flatMap(({ lines }) => Object.values(lines)))];
-const grows = (figure: string) => /_total$|_delivered$|^topic_messages_/.test(figure) && figure !== 'open_files_total';
+const grows = (figure: string) =>
+  /_total$|_delivered$|^topic_messages_/.test(figure) && figure !== 'open_files_total';
 const isBad = (figure: string) => /5xx|stalled|slow/.test(figure);
 
 function linesOf(samples: readonly Sample[], { lines, show }: ChartOf): Line[] {

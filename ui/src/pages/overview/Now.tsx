@@ -29,6 +29,13 @@ export function Failed() {
   );
 }
 
+function JobStatus({ job }: { job: Job }) {
+  if (job.progress !== null) {
+    return <Progress percent={job.progress} />;
+  }
+  return <span class={job.status === 'retrying' ? 'now' : 'quiet'}>{job.status}</span>;
+}
+
 export function Now() {
   const jobs = useSql<Job>(
     "SELECT * FROM system.jobs WHERE status IN ('running', 'retrying', 'queued') ORDER BY created_at LIMIT 5", [],

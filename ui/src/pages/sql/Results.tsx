@@ -89,7 +89,8 @@ function One({ outcome }: { outcome: Outcome }) {
 
 function describe(event: LiveEvent): [string, string] {
   if (event.type === 'change') {
-    const rows = 'rows' in event ? event.rows : 'old_values' in event ? event.old_values : [];
+    const oldRows = 'old_values' in event ? event.old_values : [];
+    const rows = 'rows' in event ? event.rows : oldRows;
     return [event.change_type, rows.map((row) => JSON.stringify(row)).join(' ')];
   }
   const names = {
@@ -181,7 +182,9 @@ export function Results() {
         </div>
       )}
       {running && !live && <p class="note" role="status">Running <Elapsed since={running.since} /></p>}
-      {live ? <Live live={live} /> : outcome ? <One outcome={outcome} /> : !running && (
+      {live && <Live live={live} />}
+      {!live && outcome && <One outcome={outcome} />}
+      {!live && !outcome && !running && (
         <Empty title="Results appear here">
           <p class="quiet">
             {/\$\d/.test(studio.current.value.text) ? 'Fill in the values above, and run it.'

@@ -16,6 +16,7 @@ function Touched({ statement, params }: { statement: Statement; params: readonly
   const count = counting(statement);
   const { value: rows, error } = useLoad(async (signal) =>
     count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]![0], []);
+  const affected = rows ? counted(Number(rows), 'row') : 'counting…';
   return (
     <li>
       <code>{sql.length > 300 ? `${sql.slice(0, 300)}…` : sql}</code>

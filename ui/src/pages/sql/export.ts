@@ -29,8 +29,12 @@ const sheet: Writer = (result) =>
  * Writes the rows as JSON. Large numbers remain strings, as the server sends them, and JSON values are copied as is.
  */
 const json: Writer = ({ columns, rows, cell }) => {
-  const part = (value: Cell, type: Column['data_type']) => (type === 'Json' && value !== null ? String(value)
-    : JSON.stringify(/^(Timestamp|DateTime|Date|Time)$/.test(String(type)) ? toText(value, type) : value));
+  const part = (value: Cell, type: Column['data_type']) => {
+    if (type === 'Json' && value !== null) {
+      return String(value);
+    }
+    return JSON.stringify(/^(Timestamp|DateTime|Date|Time)$/.test(String(type)) ? toText(value, type) : value);
+  };
   const objects = Array.from({ length: rows }, (_, row) => columns.map(({ name, data_type: type }, column) =>
     `${JSON.stringify(name)}:${part(cell(row, column), type)}`).join());
   return `[\n  ${objects.map((one) => `{${one}}`).join(',\n  ')}\n]\n`;
@@ -46,10 +50,16 @@ const markdown: Writer = (result) => {
 const insert: Writer = (result) => {
   const { columns, sql } = result;
   const table = tableOf(sql) ?? 'table_name';
-  const literal = (text: string | null, i: number) => (text === null ? 'NULL'
-    : isNumber(columns[i]!.data_type) && /^-?[\d.]+$/.test(text) ? text
-    : columns[i]!.data_type === 'Boolean' ? text.toUpperCase()
-    : quoteText(text));
+  const literal = (text: string | null, i: number) => {
+    if (text === null) {
+      return 'NULL';
+    }
+    const type = columns[i]!.data_type;
+    if (isNumber(type) && /^-?[\d.]+$/.test(text)) {
+      return text;
+    }
+    return type === 'Boolean' ? text.toUpperCase() : quoteText(text);
+  };
   const names = columns.map(({ name }) => quoteName(name)).join(', ');
   return textsOf(result).map((texts) =>
     `INSERT INTO ${table} (${names}) VALUES (${texts.map(literal).join(', ')});\n`).join('');

@@ -7,7 +7,7 @@ export function placeOfByte(text: string, position: number): number {
       break;
     }
     const code = sign.codePointAt(0)!;
-    bytes += code < 0x80 ? 1 : code < 0x800 ? 2 : code < 0x10000 ? 3 : 4;
+    bytes += 1 + [0x80, 0x800, 0x10000].filter((threshold) => code >= threshold).length;
     place += sign.length;
   }
   return place;

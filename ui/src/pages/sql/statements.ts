@@ -163,8 +163,10 @@ function countingDropped(sql: string): string | undefined {
   const [, space] = new RegExp(`^DROP\\s+(?:NAMESPACE|SCHEMA)\\s+${exists}${name}`, 'i').exec(sql) ?? [];
   const [, of, table] = new RegExp(`^DROP\\s+TABLE\\s+${exists}${name}\\.${name}`, 'i').exec(sql) ?? [];
   const rows = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE lower(namespace_id) =';
-  return space ? `${rows} ${literal(space)}`
-    : of ? `${rows} ${literal(of)} AND lower(table_name) = ${literal(table!)}` : undefined;
+  if (space) {
+    return `${rows} ${literal(space)}`;
+  }
+  return of ? `${rows} ${literal(of)} AND lower(table_name) = ${literal(table!)}` : undefined;
 }
 
 /**

@@ -57,7 +57,10 @@ export const result = computed(() => results.value[current.value.id] ?? nothing)
 function setResult(id: string, change: Partial<Result>): void {
   results.value = Object.fromEntries(tabs.value.flatMap((tab) => {
     const old = results.value[tab.id];
-    return tab.id === id ? [[id, { ...(old ?? nothing), ...change }]] : old ? [[tab.id, old]] : [];
+    if (tab.id === id) {
+      return [[id, { ...(old ?? nothing), ...change }]];
+    }
+    return old ? [[tab.id, old]] : [];
   }));
 }
 export const show = (shown: number) => setResult(current.value.id, { shown });

@@ -107,7 +107,10 @@ const useCheck = (id: string, how = '') => useLoad(async (signal) => {
 
 function Health({ id }: { id: string }) {
   const { value: found, error } = useCheck(id);
-  return error ? <span class="bad">{error.message}</span> : !found ? <span class="quiet">…</span> : (
+  if (error) {
+    return <span class="bad">{error.message}</span>;
+  }
+  return !found ? <span class="quiet">…</span> : (
     <span class={found.status === 'healthy' ? 'good' : 'bad'}>
       {found.status}{found.status === 'healthy' ? `, ${duration(Number(found.latency_ms))}` : `: ${found.error}`}
     </span>
@@ -165,7 +168,9 @@ export function Place({ id, act }: { id: string; act: (doing: Step) => void }) {
         <header class="with-acts">
           <h2>Health</h2><span class="grow" /><Button icon="again" onClick={check.again}>Check again</Button>
         </header>
-        {check.error ? <Trouble error={check.error} /> : !found ? <Bars rows={3} /> : (
+        {check.error && <Trouble error={check.error} />}
+        {!check.error && !found && <Bars rows={3} />}
+        {!check.error && found && (
           <Facts
             of={{
               State: <span class={found.status === 'healthy' ? 'good' : 'bad'}>{found.status}</span>,

@@ -27,7 +27,9 @@ function rowOf(payload: string): string | undefined {
   }
 }
 
-const story = ({ topic_id: topic, partition_id: partition, offset, group_id: group, deliveries, reason }: Letter) => ({
+const story = ({
+  topic_id: topic, partition_id: partition, offset, group_id: group, deliveries, reason,
+}: Letter) => ({
   'Given up by': group,
   After: deliveries > 0 ? `${deliveries} ${deliveries === 1 ? 'try' : 'tries'}` : undefined,
   Reason: reason,

@@ -87,14 +87,16 @@ function One({ topic, topics, partitions, groups, again }: Parts & {
           {counted(Number(topic.messages), 'message')}, {bytes(Number(topic.bytes))}
         </span>
       </p>
-      {tab === 'groups' ? (
+      {tab === 'groups' && (
         <Groups
           topic={topic} groups={mine} partitions={partitions.filter((part) => part.topic_id === id)} open={open}
           again={again}
         />
-      ) : tab === 'sources' ? (
-        <Sources topic={topic} topics={topics.map((one) => one.topic_id)} again={again} />
-      ) : <Messages topic={topic} letters={letters} groups={parts} again={again} open={open} />}
+      )}
+      {tab === 'sources' && <Sources topic={topic} topics={topics.map((one) => one.topic_id)} again={again} />}
+      {tab !== 'groups' && tab !== 'sources' && (
+        <Messages topic={topic} letters={letters} groups={parts} again={again} open={open} />
+      )}
     </>
   );
 }
@@ -134,8 +136,10 @@ export default function Topics() {
       >
         {(found) => {
           const topic = found.find(({ topic_id: one }) => one === id);
-          return !id ? <List topics={found} {...parts} />
-            : topic ? <One key={id} topic={topic} topics={found} {...parts} again={again} />
+          if (!id) {
+            return <List topics={found} {...parts} />;
+          }
+          return topic ? <One key={id} topic={topic} topics={found} {...parts} again={again} />
             : <Empty title={`There is no topic ${id}`}><p><a href={href('topics')}>All topics</a></p></Empty>;
         }}
       </States>

@@ -108,9 +108,13 @@ export function letterOf({ payload: text }: Message): Letter | undefined {
   try {
     const letter = JSON.parse(text) as Letter & { payload: unknown };
     const [, payload] = /^.*?"payload":(.*)\}\s*$/s.exec(text) ?? [];
-    return letter.topic_id === undefined || payload === undefined ? undefined
-      : { ...letter, payload: letter.payload === null ? undefined
-        : typeof letter.payload === 'string' ? letter.payload : payload.trim() };
+    if (letter.topic_id === undefined || payload === undefined) {
+      return undefined;
+    }
+    if (letter.payload === null) {
+      return { ...letter, payload: undefined };
+    }
+    return { ...letter, payload: typeof letter.payload === 'string' ? letter.payload : payload.trim() };
   } catch {
     return undefined;
   }

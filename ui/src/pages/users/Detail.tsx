@@ -45,7 +45,8 @@ export function Detail({ user, act }: { user: User; act: (doing: Step) => void }
         of={{
           Id: name === id ? undefined : <code>{id}</code>,
           Role: user.role, 'E-mail': user.email, Created: <Moment at={user.created_at} />,
-          'Last login': <Moment at={user.last_login_at} />, Dropped: user.deleted_at && <Moment at={user.deleted_at} />,
+          'Last login': <Moment at={user.last_login_at} />,
+          Dropped: user.deleted_at && <Moment at={user.deleted_at} />,
           Storage: user.storage_id && <a href={href('storage', 'place', user.storage_id)}>{user.storage_id}</a>,
           Agents: !user.deleted_at
             ? <a href={`${href('agents')}?as=${encodeURIComponent(id)}`}>tokens and changes</a> : undefined,

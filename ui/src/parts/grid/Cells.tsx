@@ -27,9 +27,13 @@ export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'writte
 
 /** Renders a cell's text or file link. The date of a timestamp is dimmed, because rows mostly differ in the time. */
 function draw(text: string, type: Column['data_type'], href?: string) {
-  return href ? <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>{text}</a>
-    : (type === 'Timestamp' || type === 'DateTime') && text.length > 10
-      ? <><i>{text.slice(0, 10)}</i>{text.slice(10)}</> : text;
+  if (href) {
+    return <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>{text}</a>;
+  }
+  if ((type === 'Timestamp' || type === 'DateTime') && text.length > 10) {
+    return <><i>{text.slice(0, 10)}</i>{text.slice(10)}</>;
+  }
+  return text;
 }
 
 export function Cells(props: CellsProps) {
@@ -54,7 +58,15 @@ function drawCell(props: CellsProps, column: number) {
   const wet = !open && now - time < DRY_MS; // a highlight remounts the cell, which would lose typed text
   const chosen = props.isChosen(row, column);
   const away = column < first || column >= last;
-  let kind = isKey || type === 'Json' ? 'aside' : isNumber(type) ? 'number' : '';
+  const position = away ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }
+    : undefined;
+  const shownType = draft?.text === undefined ? type : 'Text';
+  let kind = '';
+  if (isKey || type === 'Json') {
+    kind = 'aside';
+  } else if (isNumber(type)) {
+    kind = 'number';
+  }
   if (value === null || draft || wet || chosen || open || away) {
     kind = [kind, value === null && 'null', draft?.kind, wet && 'wet', chosen && 'chosen', open && 'open',
       away && 'away'].filter(Boolean).join(' ');
@@ -64,8 +76,7 @@ function drawCell(props: CellsProps, column: number) {
       key={wet ? `${column} ${time}` : column} role="gridcell" class={kind || undefined}
       id={row === at.row && column === at.column ? props.id : undefined} aria-colindex={column + 1}
       aria-selected={chosen}
-      style={wet ? { '--age': now - time }
-        : away ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` } : undefined}
+      style={wet ? { '--age': now - time } : position}
     >
       {open
         ? (
@@ -75,7 +86,7 @@ function drawCell(props: CellsProps, column: number) {
           />
         )
         : draft?.hint
-          ?? draw(toCell(value, draft?.text === undefined ? type : 'Text'), type, props.hrefOf(row, column))}
+          ?? draw(toCell(value, shownType), type, props.hrefOf(row, column))}
     </div>
   );
 }

@@ -246,7 +246,8 @@ export function Grid(props: GridProps) {
       ? <button type="button" tabIndex={-1} onClick={() => order.set(name)}>{title}</button>
       : title;
   }
-  const sorts = (name: string) => (order?.by !== name ? undefined : order.down ? 'descending' : 'ascending');
+  const direction = order?.down ? 'descending' : 'ascending';
+  const sorts = (name: string) => (order?.by === name ? direction : undefined);
 
   const drawn = Array.from({ length: Math.max(0, to - from) }, (_, i) => from + i);
   if (editing && editing.row < from) {
