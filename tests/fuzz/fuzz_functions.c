@@ -112,8 +112,10 @@ static enum kl_rc build(
         return kl_expr_cast(b, args[0], types[what - KL_LEN(operators)], 1, ret, err);
     }
     if (what + 1 == KL_LEN(operators)) {
-        return in->n < 2 ? KL_E_TYPE
-                         : kl_expr_like(b, false, in->n & 1, args[0], args[1], in->n > 2 ? args[2] : NULL, 1, ret, err);
+        if (in->n < 2) {
+            return KL_E_TYPE;
+        }
+        return kl_expr_like(b, false, in->n & 1, args[0], args[1], in->n > 2 ? args[2] : NULL, 1, ret, err);
     }
     struct kl_slice op = kl_slice_str(operators[what]);
     return in->n < 2 ? kl_expr_op(b, op, NULL, args[0], 1, ret, err) : kl_expr_op(b, op, args[0], args[1], 1, ret, err);

@@ -75,7 +75,9 @@ static void search(struct kl_regex *re, struct kl_slice text) {
         rc = kl_regex_search(re, &full, text, (size_t)m[0].from, &again, 1, &found, &err);
         KL_ASSERT(rc == KL_E_COSTLY || (found && again.from == m[0].from && again.to == m[0].to));
         from = (size_t)m[0].to;
-        from += m[0].to > m[0].from ? 0 : from == text.len ? 1 : kl_utf8_char(kl_slice_from(text, from), NULL);
+        if (m[0].to <= m[0].from) { /* advance by one character after an empty match */
+            from += from == text.len ? 1 : kl_utf8_char(kl_slice_from(text, from), NULL);
+        }
     }
 }
 

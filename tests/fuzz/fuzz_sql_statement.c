@@ -33,11 +33,14 @@ static void define(const char *sql, const struct kl_session *session) {
     kl_arena_init(&arena, 0);
     KL_ASSERT(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, &arena, &b, &err) == KL_OK);
     KL_ASSERT(kl_catalog_begin(catalog, batch, &err) == KL_OK);
-    enum kl_rc rc =
-        b.plan->kind == KL_PLAN_CREATE_NAMESPACE ? kl_cat_create_namespace(catalog, b.plan->name, 1, &err)
-        : b.plan->kind != KL_PLAN_CREATE_TABLE
-            ? kl_cat_alter_table(catalog, KL_S("a"), kl_slice_str(b.plan->table->name), b.plan->alter, 1, &id, &err)
-            : kl_cat_create_table(catalog, b.plan->create, 1, &id, &err);
+    enum kl_rc rc;
+    if (b.plan->kind == KL_PLAN_CREATE_NAMESPACE) {
+        rc = kl_cat_create_namespace(catalog, b.plan->name, 1, &err);
+    } else if (b.plan->kind == KL_PLAN_CREATE_TABLE) {
+        rc = kl_cat_create_table(catalog, b.plan->create, 1, &id, &err);
+    } else {
+        rc = kl_cat_alter_table(catalog, KL_S("a"), kl_slice_str(b.plan->table->name), b.plan->alter, 1, &id, &err);
+    }
     KL_ASSERT(rc == KL_OK && kl_store_commit(store, &batch, 1, false, &err) == KL_OK);
     kl_catalog_publish(catalog);
     kl_bound_release(&b);

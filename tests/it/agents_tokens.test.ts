@@ -121,7 +121,8 @@ test("managing another user's tokens requires the right to act as that user", as
   const [{ token_id }] = await acme.objects("CREATE TOKEN 'given' FOR USER 'ann' WITH (EXPIRES = 'never')");
   assert.deepEqual(await ann.rows("SELECT created_by, expires_at FROM system.tokens WHERE name = 'given'"),
     [['acme', null]]);
-  for (const [who, target] of [[bob, 'ann'], [bob, 'nobody'], [acme, 'bob'], [acme, 'dora'], [dora, 'root']] as const) {
+  for (const [who, target] of [[bob, 'ann'], [bob, 'nobody'], [acme, 'bob'], [acme, 'dora'],
+    [dora, 'root']] as const) {
     for (const sql of ["CREATE TOKEN 'x' FOR USER $1", "DROP TOKEN 'given' FOR USER $1",
       "ALTER TOKEN 'given' FOR USER $1 KEEP CHANGES"]) {
       await who.fail(sql, 'PERMISSION_DENIED', undefined, [target]);

@@ -69,7 +69,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', 'SELECT secret FROM app.typing'),
     sql('SELECT', `SELECT id FROM app.posts WHERE 1 / (secret <> ${GUESS} OR owner <> '${VICTIM}')::INT = 1`,
       { fails: /division by zero/ }),
-    sql('SELECT', "SELECT id, secret FROM app.notes AS OF '{moment}'"),
+    sql('SELECT', "SELECT id, secret FROM app.notes AS OF '{timestamp}'"),
     sql('SELECT', 'SELECT id FROM app.notes WHERE _deleted = TRUE'),
     sql('SELECT', 'SELECT * FROM app.every_post'),
     sql('DUCK', 'SELECT secret, count(*) FROM app.posts GROUP BY ROLLUP (secret) ORDER BY 1'),
@@ -373,7 +373,7 @@ class World {
       change: change.change_id,
       export: String((await victim.objects('SHOW EXPORT'))[0].download_url).split('/').at(-1),
       session: await victim.value('SELECT session_id FROM system.sessions'),
-      moment: await victim.value('SELECT clock_timestamp()::TEXT'),
+      timestamp: await victim.value('SELECT clock_timestamp()::TEXT'),
     });
   }
 
@@ -423,9 +423,10 @@ class World {
     }
     if (probe.route) {
       const [method, path, body] = probe.route;
+      const bodyText = typeof body === 'string' ? body : JSON.stringify(body);
       const reply = await fetch(this.server.url + fill(path), {
         method,
-        body: body === undefined ? undefined : fill(typeof body === 'string' ? body : JSON.stringify(body)),
+        body: body === undefined ? undefined : fill(bodyText),
         headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json',
           'x-forwarded-for': '192.0.2.1' },
       });
@@ -439,7 +440,8 @@ class World {
       return await this.sendOverWire(token, fill(probe.wire));
     }
     if (agent) {
-      return await this.callTool(agent, fill(probe.sql!), probe.topic && JSON.parse(fill(JSON.stringify(probe.topic))));
+      const topicArguments = probe.topic && JSON.parse(fill(JSON.stringify(probe.topic)));
+      return await this.callTool(agent, fill(probe.sql!), topicArguments);
     }
     const reply = await client!.sql(fill(probe.sql!));
     return { error: reply.error?.code, text: JSON.stringify([reply.results, reply.error]),

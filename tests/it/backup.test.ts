@@ -346,7 +346,7 @@ describe('failures', { concurrency: false }, () => {
     await eventually(async () => assert.equal(archived(server), await segments(root)));
   };
 
-  test('paths', async () => {
+  test('invalid and forbidden paths are rejected', async () => {
     mkdirSync(join(server.dir, 'full'));
     writeFileSync(join(server.dir, 'full/file'), 'x');
     symlinkSync(server.dataDir, join(server.dir, 'link'));
@@ -377,7 +377,7 @@ describe('failures', { concurrency: false }, () => {
     assert.ok(!existsSync('/etc/backup') && !existsSync('/var/log/backup'));
   });
 
-  test('roles', async () => {
+  test('a service account can neither back up nor restore', async () => {
     const service = await server.createUser('service', 'service');
     await service.fail("BACKUP DATABASE TO 'x'", 'PERMISSION_DENIED', /backup operations/);
     await service.fail("RESTORE DATABASE FROM 'good'", 'PERMISSION_DENIED', /restore operations/);

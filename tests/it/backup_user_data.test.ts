@@ -198,11 +198,11 @@ test('a point-in-time restore replays history, streams, calls and tokens', async
   const agent = await Agent.create(late);
   await agent.write("INSERT INTO app.notes VALUES (1, 'in time')");
   await streamsOf(first, late).create('answer', 'in time');
-  const [state, moment] = [await stateOf(first, 'late'), await root.value('SELECT now()::TEXT')];
+  const [state, timestamp] = [await stateOf(first, 'late'), await root.value('SELECT now()::TEXT')];
   await agent.write("UPDATE app.notes SET body = 'too late' WHERE id = 1");
   await streamsOf(first, late).append('answer', 'too late');
   await first.stop(); // a clean shutdown writes the rest of the backup's log
-  await run(second, `RESTORE DATABASE FROM '${path}' TO TIMESTAMP '${moment}'`);
+  await run(second, `RESTORE DATABASE FROM '${path}' TO TIMESTAMP '${timestamp}'`);
   assert.deepEqual(await stateOf(second, 'late'), state);
 });
 
@@ -212,12 +212,12 @@ test('a restore erases the rows and the history of an erased user in SHARED tabl
   await root.all(`CREATE NAMESPACE chat; CREATE USER gone;
     CREATE TABLE chat.posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author', HISTORY = '1 day');
     INSERT INTO chat.posts VALUES (1, 'gone'), (2, 'gone'), (3, 'other')`);
-  const moment = await root.value('SELECT clock_timestamp()::TEXT');
+  const timestamp = await root.value('SELECT clock_timestamp()::TEXT');
   await root.ok('DELETE FROM chat.posts WHERE id = 2');
   await run(first, `BACKUP DATABASE chat TO '${backups}/chat'`);
   await run(first, 'DROP USER gone IMMEDIATELY');
   const assertErased = async (what: string) => {
-    for (const rest of ['', `AS OF '${moment}'`]) {
+    for (const rest of ['', `AS OF '${timestamp}'`]) {
       assert.deepEqual(await root.rows(`SELECT DISTINCT author FROM chat.posts ${rest}`), [['other']], what + rest);
     }
     assert.deepEqual(await root.rows("SELECT id FROM chat.posts WHERE _deleted = TRUE AND author = 'gone'"), []);

@@ -12,7 +12,7 @@ let servers: Server[];
 let roots: Client[];
 
 // For each column: its type, the expression that generates its values, and the values to compare it with.
-const columns: Record<string, [type: string, of: string, ...values: string[]]> = {
+const columns: Record<string, [type: string, expr: string, ...values: string[]]> = {
   s: ['SMALLINT', 'i % 7 - 3', '0', '-3', '2', '1.5', '70000'],
   n: ['INT', 'i * 7919 % 1000', '500', '7', "'998'", '499.5', '1e2', 'NULL'],
   b: ['BIGINT', '9223372036854775807 - i', '9223372036854775000', '0'],

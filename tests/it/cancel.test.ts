@@ -276,8 +276,8 @@ describe('cancellation', { concurrency: false }, () => {
       }
     });
     for (let round = 0; round < scaled(2) || (answered <= 50 && round < 20); round++) {
-      await Promise.all(
-        works.map(([, sql], i) => leave(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
+      await Promise.all(works.map(([, sql], i) =>
+        leave(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
     }
     stop = true;
     await Promise.all(others);

@@ -73,7 +73,7 @@ describe('non-interactive use', () => {
     assert.match(r.out, /\(2 rows\)/);
     assert.ok(!r.out.includes('\x1b'), 'no colours when it is not a terminal');
   });
-  test('--json', () => {
+  test('--json prints an array per result, and --jsonl prints a row per line', () => {
     const r = kalam(['--json', '-c', 'SELECT id, body, n FROM c.t ORDER BY id; DELETE FROM c.t WHERE id = 77']);
     const rows = [{ id: '1', body: 'a,"b"', n: 5 }, { id: '2', body: null, n: null }];
     assert.equal(r.out,
@@ -85,7 +85,7 @@ describe('non-interactive use', () => {
     assert.equal(kalam(['--json', '-c', 'SELECT 1 AS a, 2 AS a; SELECT id FROM c.t WHERE id = 77']).out,
       '[{"a":"1","a_2":"2"}]\n[]\n');
   });
-  test('--csv', () => {
+  test('--csv quotes values and distinguishes NULL from the empty string', () => {
     assert.equal(
       kalam(['--csv', '-c', "SELECT id, body, n FROM c.t ORDER BY id"]).out, 'id,body,n\n1,"a,""b""",5\n2,,\n');
     assert.equal(kalam(['--format', 'csv', '-c', "SELECT '' AS e, E'a\\nb' AS l"]).out, 'e,l\n"","a\nb"\n');
@@ -180,7 +180,7 @@ describe('connection and authentication', () => {
   test('without options, kalam connects as root with the token file', () => {
     assert.match(kalam(['--csv', '-c', 'SELECT CURRENT_USER(), CURRENT_ROLE()']).out, /root,system/);
   });
-  test('--user', () => {
+  test('--user logs in with a password from --password or KALAMDB_PASSWORD', () => {
     assert.match(
       kalam(['--user', 'uma', '--password', 'Long-Enough-7!', '--csv', '-c', 'SELECT CURRENT_USER()']).out, /uma/);
     assert.match(
@@ -206,7 +206,7 @@ describe('connection and authentication', () => {
     assert.equal(lost.status, 1);
     assert.match(lost.stderr, /token/i);
   });
-  test('\\as', () => {
+  test('\\as runs a statement as another user', () => {
     assert.match(kalam(['--csv', '-c', '\\as uma SELECT CURRENT_USER()']).out, /uma/);
   });
 });
@@ -444,7 +444,8 @@ describe('jobs', { concurrency: false }, () => {
     const folder = join(server.dir, 'backup');
     const made = kalam(['-c', `BACKUP DATABASE jobs TO '${folder}'`]);
     assert.equal(made.status, 0, made.err);
-    assert.match(made.out, /^Backed up 2 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+\/backup, [\d.]+ s$/m);
+    assert.match(made.out,
+      /^Backed up 2 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+\/backup, [\d.]+ s$/m);
     truncateSync(join(folder, 'data', '000001'), 10);
     const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${folder}'`, '-c', 'SELECT 1']);
     assert.equal(failed.status, 1);

@@ -66,7 +66,8 @@ function startBridge(secret: string) {
   const send = (message: Row) => child.stdin.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`);
   const hear = (is: (m: Message) => boolean) =>
     eventually(() => heard.find(is) ?? assert.fail(JSON.stringify(heard.at(-1))));
-  const ask = (id: unknown, method: string, params: Row) => (send({ id, method, params }), hear((m) => m.id === id));
+  const ask = (id: unknown, method: string, params: Row) =>
+    (send({ id, method, params }), hear((m) => m.id === id));
   return { child, heard, send, hear, ask };
 }
 const _meta = { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };

@@ -78,7 +78,8 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await first.root().ok("CREATE TABLE c.own (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
     const at = async (user: Client) => await Promise.all(nodes.map(async (n) => {
       const there = new Client(() => n.url, () => user.token, 'dora'); // a token is valid on every node
-      return [...(await there.rows('SELECT v FROM c.own WHERE id = 1')), ...(await there.rows('SELECT id FROM c.own'))];
+      return [...(await there.rows('SELECT v FROM c.own WHERE id = 1')),
+        ...(await there.rows('SELECT id FROM c.own'))];
     }));
     const dora = await first.createUser('dora');
     await dora.ok("INSERT INTO c.own VALUES (1, 'mine')");

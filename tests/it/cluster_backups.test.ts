@@ -143,7 +143,7 @@ describe('cluster backups', { concurrency: false }, () => {
     await lead(3);
     await note();
     // this restore closes the current log file
-    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.beside`);
+    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.restored`);
     await note();
     await nodes[2].kill(); // some of its commits are not in a log file yet
     await lead(1);

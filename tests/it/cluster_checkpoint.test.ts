@@ -27,7 +27,8 @@ const small: Config = {
 
 const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
 const timesFilled = (node: Server) => logOf(node).split('goes on from the checkpoint').length - 1;
-const until = (what: () => unknown, ms = patience) => eventually(async () => assert.ok(await what(), String(what)), ms);
+const until = (what: () => unknown, ms = patience) =>
+  eventually(async () => assert.ok(await what(), String(what)), ms);
 
 /** Requests a health endpoint over a new connection, as a supervisor would. */
 function probe(node: Server, path: string): Promise<{ http?: number; status?: string; percent?: number }> {
@@ -214,7 +215,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   longTest('when the leader fails during the transfer', async () => {
-    const late = await fillHalf(), leader = await findLeader(nodes), filled = timesFilled(late);
+    const late = await fillHalf(), leader = await findLeader(nodes);
+    const filled = timesFilled(late);
     await load.kill(leader);
     gate.release();
     await until(() => timesFilled(late) > filled); // from the third node, which it has helped to elect
@@ -238,8 +240,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   const losses = ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'];
-  for (const [index, what] of losses.slice(0, long ? 2 : 1).entries()) {
-    test(`when ${what}`, async () => {
+  for (const [index, scenario] of losses.slice(0, long ? 2 : 1).entries()) {
+    test(`when ${scenario}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
       await outrunLog(nodes); // after a restart, a node can serve all entries that its log files still contain
       await makeLeader(nodes[1]);

@@ -75,7 +75,8 @@ describe('docs/operating/cluster.md', { concurrency: false }, () => {
   });
 
   const place = (heading: string) => Object.keys(scenes).indexOf(heading);
-  const tried = sections.filter(({ blocks }) => blocks.length > 0).sort((a, b) => place(a.heading) - place(b.heading));
+  const tried = sections.filter(({ blocks }) => blocks.length > 0)
+    .sort((a, b) => place(a.heading) - place(b.heading));
   for (const { heading, blocks } of tried) {
     test(`${heading} (${blocks.length})`, async () => {
       await allAreWell();

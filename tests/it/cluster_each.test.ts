@@ -146,7 +146,8 @@ describe('each node of a cluster', { concurrency: false }, () => {
     assert.notDeepEqual(recent.rows, [[100]]); // the response is either an error or the leader's result
     assert.equal((await ask(at(away), { sql, max_staleness_ms: -2 })).status, 400);
     links.heal();
-    await eventually(async () => assert.equal((await ask(at(away), { sql, max_staleness_ms: 500 })).rows?.length, 2));
+    await eventually(async () =>
+      assert.equal((await ask(at(away), { sql, max_staleness_ms: 500 })).rows?.length, 2));
     await client.disconnect();
   });
 

@@ -151,7 +151,8 @@ describe('large operations through a follower', { concurrency: false }, () => {
     await look();
     assert.deepEqual([...seen].filter((state) => state !== `0,${imported}`), [`${rows},0`]);
     const cleanups = "SELECT job_id FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL";
-    await eventually(async () => assert.deepEqual(await (await findLeader(nodes)).root().rows(cleanups), []), patience);
+    await eventually(async () =>
+      assert.deepEqual(await (await findLeader(nodes)).root().rows(cleanups), []), patience);
     await assertSameData(nodes, patience);
   });
 });

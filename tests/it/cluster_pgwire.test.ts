@@ -111,8 +111,8 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
   const tries = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
   await atLeader.rows('SELECT pg_advisory_lock(2)');
-  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2), await tries(other, 3),
-    await tries(holder, 3)],
+  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2),
+    await tries(other, 3), await tries(holder, 3)],
     ['f', 'f', 'f', 't', 't']);
   process.kill(leader.pid, 'SIGSTOP');
   try {

@@ -44,7 +44,8 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
       'node 3 has term \\d+, index \\d+');
     await eventually(() => assert.match(survivor.log(), said), 30_000);
     const root = survivor.root();
-    assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string, said);
+    assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string,
+      said);
     await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, said)));
   });
 

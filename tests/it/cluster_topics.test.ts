@@ -114,7 +114,8 @@ describe('topics in a cluster', { concurrency: false }, () => {
     assert.deepEqual(socket.messages.filter((m) => m.type === 'error' || m.error), []);
     await socket.close(); // its in-flight message becomes available to the next consumer immediately
     const { messages } = await call(home, 'consume', { topic_id, group_id: 'g', timeout_seconds: 20 });
-    assert.deepEqual(got.map((m) => [text(m), m.key, m.delivery_count]), [0, 1, 2, 3].map((i) => [`m${i}`, 'k', 1]));
+    assert.deepEqual(got.map((m) => [text(m), m.key, m.delivery_count]),
+      [0, 1, 2, 3].map((i) => [`m${i}`, 'k', 1]));
     assert.deepEqual(messages.map((m) => [text(m), m.delivery_count]), [['m3', 2]]);
   });
 

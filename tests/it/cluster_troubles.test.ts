@@ -21,9 +21,9 @@ type Trouble = (leader: Server) => Promise<() => unknown>;
 
 /** Starts three nodes, on small disks if the machine supports them. Returns the nodes and the available faults. */
 async function start(options: Parameters<typeof startCluster>[0] = {}) {
-  const links = new Links();
+  const links = new Links(), diskMib = full ? 1024 : 256;
   const { nodes, disks } = withoutSmallDisks() ? { nodes: await startCluster(options, undefined, links), disks: [] }
-    : await startOnSmallDisks(full ? 1024 : 256, options, undefined, links);
+    : await startOnSmallDisks(diskMib, options, undefined, links);
   return { nodes, troubles: troublesOf(nodes, links, disks) };
 }
 

@@ -41,7 +41,7 @@ describe('a table with hot and archived rows', { concurrency: false }, () => {
     assert.equal(manifest.segments[0].row_count, 5000);
     assert.equal(await flush(root, 'c.m'), undefined);
   });
-  test('reads', async () => {
+  test('queries read both hot and archived rows', async () => {
     await ann.ok("INSERT INTO c.m VALUES (6001, 'r1', 'new', 6001)");
     assert.equal(await number('SELECT count(*) FROM c.m'), 5001);
     assert.equal(await ann.value('SELECT body FROM c.m WHERE id = 4711'), 'message 4711');
@@ -53,7 +53,7 @@ describe('a table with hot and archived rows', { concurrency: false }, () => {
       [['r0', 500], ['r1', 501]]);
     assert.deepEqual(await root.rows('SELECT body FROM c.m'), [['of root']]);
   });
-  test('writes', async () => {
+  test('INSERT, UPDATE and DELETE see archived rows', async () => {
     await ann.fail("INSERT INTO c.m VALUES (7, 'x', 'again', 0)", undefined, /already exists/);
     assert.equal(await affected("UPDATE c.m SET body = 'changed' WHERE id = 7"), 1);
     assert.equal(await ann.value('SELECT body FROM c.m WHERE id = 7'), 'changed');
@@ -231,7 +231,8 @@ test("deleted values that do not fit the column's new type are read as NULL", as
   await root.ok('DELETE FROM c.prices WHERE id = 1');
   await flush(root, 'c.prices');
   await root.all('DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT');
-  const look = async () => plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
+  const look = async () =>
+    plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
   const deleted = [[1, null], [3, null], [4, null]];
   assert.deepEqual(await look(), deleted);
   await flush(root, 'c.prices');

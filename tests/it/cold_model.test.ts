@@ -240,9 +240,13 @@ class World {
     while (this.busy) {
       const { name } = random.pick(this.tables);
       const dice = random.next();
-      const message = await this.request(dice < 0.7 || job === '' ? `STORAGE FLUSH TABLE ${name}` :
-          dice < 0.96 ? `STORAGE COMPACT TABLE ${name}` :
-            `KILL JOB '${job}'`);
+      let sql = `KILL JOB '${job}'`;
+      if (dice < 0.7 || job === '') {
+        sql = `STORAGE FLUSH TABLE ${name}`;
+      } else if (dice < 0.96) {
+        sql = `STORAGE COMPACT TABLE ${name}`;
+      }
+      const message = await this.request(sql);
       job = /started.*Job ID: (\S+)$/.exec(message)?.[1] ?? job;
       total.flushes += /^Storage flush started/.test(message) ? 1 : 0;
       total.compactions += /^Storage compaction started/.test(message) ? 1 : 0;
@@ -310,8 +314,8 @@ class World {
   async round(n: number): Promise<void> {
     const r = this.random;
     this.busy = true;
-    const others =
-      [this.move, this.move, this.index, this.disturb].map((f) => f.call(this, new Random(r.int(2 ** 31))));
+    const others = [this.move, this.move, this.index, this.disturb]
+      .map((f) => f.call(this, new Random(r.int(2 ** 31))));
     const work = Promise.all(
       this.clients.map((client, i) => this.work(client, this.writers[i], Math.ceil(n / this.clients.length))));
     const killed = r.chance(0.15) ? sleep(r.int(800)).then(() => this.down(true)) : undefined;

@@ -186,7 +186,8 @@ describe('a failing storage', { concurrency: false }, () => {
     'flush.check_interval_seconds': 1,
   };
   before(async () => {
-    [place, server] = await Promise.all([remote(startS3), Server.start({ env, config: { ...config, ...fromFiles } })]);
+    [place, server] =
+      await Promise.all([remote(startS3), Server.start({ env, config: { ...config, ...fromFiles } })]);
     proxy = place.proxy!;
     root = server.root();
     await root.ok(`CREATE STORAGE far ${place.create}`);
@@ -264,7 +265,8 @@ describe('a failing storage', { concurrency: false }, () => {
     assert.equal((await place.objects()).length, 3);
   });
   test('keeps the files of a dropped table until it works again', async () => {
-    const told = () => readFileSync(server.logFile, 'utf8').split('no longer needed stay for now: storage').length;
+    const told = () =>
+      readFileSync(server.logFile, 'utf8').split('no longer needed stay for now: storage').length;
     await proxy.make({ kind: 'refuse' });
     const before = told();
     await root.message('DROP TABLE r.m');

@@ -92,8 +92,8 @@ describe('concurrency', { concurrency: false }, () => {
     const users = await Promise.all(['x1', 'x2', 'x3'].map((u) => server.createUser(u)));
     let changesLeft = scaled(50);
     const unexpected: string[] = [];
-    const attempt = async (who: Client, sql: string) => {
-      const r = await who.sql(sql);
+    const attempt = async (client: Client, sql: string) => {
+      const r = await client.sql(sql);
       if (r.status === 'error' &&
         (r.http >= 500 ||
           !/not found|does not exist|already exists|keeps changing|column|Column/.test(r.error!.message))) {
@@ -118,11 +118,11 @@ describe('concurrency', { concurrency: false }, () => {
         await sleep(random.int(10));
       }
     })();
-    const workers = users.flatMap((who) =>
+    const workers = users.flatMap((user) =>
       Array.from({ length: 3 }, async () => {
         while (changesLeft > 0) {
           const t = random.pick(tables);
-          await attempt(who, random.pick([
+          await attempt(user, random.pick([
             `INSERT INTO ${t} (v) VALUES ('x'), ('y')`, `SELECT * FROM ${t}`, `UPDATE ${t} SET v = 'z' WHERE v = 'x'`,
             `DELETE FROM ${t} WHERE v = 'z'`, `SELECT COUNT(*) FROM ${t} p JOIN ${t} q ON p.id = q.id`,
             `SELECT v, COUNT(*) FROM ${t} GROUP BY v`
@@ -142,10 +142,10 @@ describe('concurrency', { concurrency: false }, () => {
     await Promise.all([changer, watcher, ...workers]);
     assert.deepEqual(unexpected.slice(0, 10), []);
     for (const t of tables) {
-      for (const who of users) {
-        const copy = new Copy(who, 'end', `SELECT id, v FROM ${t}`);
+      for (const user of users) {
+        const copy = new Copy(user, 'end', `SELECT id, v FROM ${t}`);
         await copy.connect();
-        assert.deepEqual(copy.snapshot(), canonical(await who.objects(`SELECT id, v, _seq FROM ${t}`)));
+        assert.deepEqual(copy.snapshot(), canonical(await user.objects(`SELECT id, v, _seq FROM ${t}`)));
         copy.disconnect();
       }
     }

@@ -222,7 +222,10 @@ describe('live queries', () => {
     await copy.socket!.find((m) => m.type === 'synced' && m.id === id, 0, 30_000);
     return copy.history.splice(0).flatMap((m) => {
       const { change_type, rows, old_values } = m as Change;
-      return m.type === 'change' ? [`${change_type} ${(rows ?? old_values)![0].id}`] : m.resync ? ['resync'] : [];
+      if (m.type === 'change') {
+        return [`${change_type} ${(rows ?? old_values)![0].id}`];
+      }
+      return m.resync ? ['resync'] : [];
     });
   }
 

@@ -46,8 +46,11 @@ test('random concurrent transactions with DDL and DML leave the database consist
   async function client(): Promise<void> {
     for (let i = 0; i < scaled(60); i++) {
       const all = statements();
-      const sql = random.chance(0.2) ? all.slice(0, 1) // alone, as a commit of its own
-        : ['BEGIN', ...all, `INSERT INTO r.log VALUES (${next++}, '')`, random.chance(0.9) ? 'COMMIT' : 'ROLLBACK'];
+      let sql = all.slice(0, 1); // a single statement in autocommit mode
+      if (!random.chance(0.2)) {
+        const log = `INSERT INTO r.log VALUES (${next++}, '')`;
+        sql = ['BEGIN', ...all, log, random.chance(0.9) ? 'COMMIT' : 'ROLLBACK'];
+      }
       const answer = await post(root, { sql: sql.join('; ') });
       const outcome = answer.error?.sqlstate ?? 'ok';
       assert.ok(answer.http < 500 || answer.error?.retryable === true, `${sql.join('; ')}: ${JSON.stringify(answer)}`);

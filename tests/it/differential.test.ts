@@ -385,7 +385,12 @@ test('the native executor and DuckDB agree on joins and subqueries', { timeout: 
   for (let i = 0; i < total; i++) {
     const sql = generator.statement();
     const [a, b] = await Promise.all([native.sql(sql), duck.sql(sql)]);
-    const what = a.status === 'error' ? a.error!.message : b.status === 'error' ? undefined : difference(sql, a, b);
+    let what: string | undefined;
+    if (a.status === 'error') {
+      what = a.error!.message;
+    } else if (b.status !== 'error') {
+      what = difference(sql, a, b);
+    }
     refused += b.status === 'error' ? 1 : 0;
     if (what !== undefined) {
       differences.push(`${sql}\n    ${what}`);

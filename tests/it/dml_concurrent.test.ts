@@ -61,43 +61,32 @@ for (const [name, config] of setups) {
       const [a, b] = [random.int(keys), random.int(keys)];
       const u = random.chance(0.3) ? random.int(keys) : next++;
       const dice = random.int(7);
-      const [sql, changed]: [string, [string, number][]] = dice === 0 ?
-        [
-          `INSERT INTO m.${table} AS t VALUES (${a}, 1, ${next++}, 0) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 ` +
-            'RETURNING id, n',
-          [[table, a]]
-        ] :
-        dice === 1 ?
-        [`UPDATE m.${table} SET n = n + 1, u = ${u} WHERE id = ${a} RETURNING id, n`, [[table, a]]] :
-        dice === 2 ?
-        [
-          `UPDATE m.${table} AS t SET n = t.n + 1 FROM m.pool AS p WHERE t.id = ${a} AND p.id = ${b} RETURNING ` +
-            't.id, t.n',
-          [[table, a]]
-        ] :
-        dice === 3 ?
-        [
-          `INSERT INTO m.${table} AS t SELECT id, n, ${next++}, v FROM m.pool WHERE id = ${a} ON CONFLICT (id) ` +
-            'DO UPDATE SET n = t.n + 1',
-          [[table, a]]
-        ] :
-        dice === 4 ?
-        [
-          `BEGIN; UPDATE m.own SET v = v - 7, n = n + 1 WHERE id = ${a}; UPDATE m.pool SET v = v + 7, n = n + 1 ` +
-            `WHERE id = ${b}; COMMIT`,
-          [['own', a], ['pool', b]]
-        ] :
-        dice === 5 ?
-        [
-          `BEGIN; UPDATE m.${table} SET v = v + 5, n = n + 1 WHERE id = ${a}; DELETE FROM m.${table} WHERE id = ` +
-            `${a}; ROLLBACK`,
-          []
-        ] :
-        [
-          `BEGIN; UPDATE m.pool SET n = n + 1, u = ${u} WHERE id = ${a}; UPDATE m.own SET n = n + 1, u = ${u}` +
-            ` WHERE id = ${a}; COMMIT`,
-          [['pool', a], ['own', a]]
-        ];
+      let sql: string;
+      let changed: [string, number][] = [[table, a]];
+      if (dice === 0) {
+        sql = `INSERT INTO m.${table} AS t VALUES (${a}, 1, ${next++}, 0) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 ` +
+          'RETURNING id, n';
+      } else if (dice === 1) {
+        sql = `UPDATE m.${table} SET n = n + 1, u = ${u} WHERE id = ${a} RETURNING id, n`;
+      } else if (dice === 2) {
+        sql = `UPDATE m.${table} AS t SET n = t.n + 1 FROM m.pool AS p WHERE t.id = ${a} AND p.id = ${b} RETURNING ` +
+          't.id, t.n';
+      } else if (dice === 3) {
+        sql = `INSERT INTO m.${table} AS t SELECT id, n, ${next++}, v FROM m.pool WHERE id = ${a} ON CONFLICT (id) ` +
+          'DO UPDATE SET n = t.n + 1';
+      } else if (dice === 4) {
+        sql = `BEGIN; UPDATE m.own SET v = v - 7, n = n + 1 WHERE id = ${a}; UPDATE m.pool SET v = v + 7, n = n + 1 ` +
+          `WHERE id = ${b}; COMMIT`;
+        changed = [['own', a], ['pool', b]];
+      } else if (dice === 5) {
+        sql = `BEGIN; UPDATE m.${table} SET v = v + 5, n = n + 1 WHERE id = ${a}; DELETE FROM m.${table} WHERE id = ` +
+          `${a}; ROLLBACK`;
+        changed = [];
+      } else {
+        sql = `BEGIN; UPDATE m.pool SET n = n + 1, u = ${u} WHERE id = ${a}; UPDATE m.own SET n = n + 1, u = ${u}` +
+          ` WHERE id = ${a}; COMMIT`;
+        changed = [['pool', a], ['own', a]];
+      }
       const reply = await client.sql(sql);
       if (reply.status !== 'success') {
         refused++;

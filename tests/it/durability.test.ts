@@ -119,11 +119,17 @@ class Writer {
   async run(): Promise<void> {
     for (;;) {
       const dice = random.next();
-      const go = this.rows.size === 0 || dice < 0.5 ? this.insert() :
-        dice < 0.75 ? this.update() :
-        dice < 0.9 ? this.remove() :
-          this.insertNoKey();
-      if (!(await go)) {
+      let acknowledged: boolean;
+      if (this.rows.size === 0 || dice < 0.5) {
+        acknowledged = await this.insert();
+      } else if (dice < 0.75) {
+        acknowledged = await this.update();
+      } else if (dice < 0.9) {
+        acknowledged = await this.remove();
+      } else {
+        acknowledged = await this.insertNoKey();
+      }
+      if (!acknowledged) {
         return;
       }
     }

@@ -163,7 +163,9 @@ test('concurrent writes of every kind leave no orphaned rows', async () => {
         const open = await Open.begin(root);
         const answer = await open.send(`${write()}; ${write()}`);
         expected(answer);
-        expected(open.id === undefined ? answer : await open.send(answer.error ? 'ROLLBACK' : 'COMMIT'));
+        if (open.id !== undefined) {
+          expected(await open.send(answer.error ? 'ROLLBACK' : 'COMMIT'));
+        }
       }
       const [, p, c, d] = await root.all(
         'BEGIN; SELECT id, u FROM race.p; SELECT p FROM race.c; SELECT u FROM race.d; COMMIT',

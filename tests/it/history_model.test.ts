@@ -79,8 +79,17 @@ class User {
     }
     const { random } = this;
     const kind = this.stepsLeft >= STEPS - 4 || this.model.changes.length === 0 ? 0 : random.int(10);
-    await (kind < 4 ? this.write(random.pick(['', '', 'first', 'first', 'second'])) :
-      kind < 6 ? this.undoOne() : kind < 8 ? this.undoAll() : kind < 9 ? this.lookBack() : this.compare(this.h));
+    if (kind < 4) {
+      await this.write(random.pick(['', '', 'first', 'first', 'second']));
+    } else if (kind < 6) {
+      await this.undoOne();
+    } else if (kind < 8) {
+      await this.undoAll();
+    } else if (kind < 9) {
+      await this.lookBack();
+    } else {
+      await this.compare(this.h);
+    }
   }
 
   /** Picks a random item, almost always one of the `last` newest. */
@@ -134,8 +143,11 @@ class User {
     }
     let answer: Answer;
     do { // The server does not retry a transaction with savepoints if its rows are archived concurrently.
-      answer = await (by !== '' ? this.agent(by, texts) :
-        this.sql(texts.length > 1 ? `BEGIN; ${texts.join('; ')}; COMMIT` : texts[0]));
+      if (by !== '') {
+        answer = await this.agent(by, texts);
+      } else {
+        answer = await this.sql(texts.length > 1 ? `BEGIN; ${texts.join('; ')}; COMMIT` : texts[0]);
+      }
     } while (answer.error?.includes('could not serialize access'));
     assert.match(answer.error ?? 'done', draft.failed ? /violat/ : /^done$/);
     if (!draft.failed) {

@@ -222,9 +222,9 @@ describe('errors of /v1/api/sql', () => {
       const start = performance.now();
       const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
       const refilled = 5 * Math.floor((performance.now() - start) / 1000);
-      const refused = replies.filter((x) => x.http === 429);
+      const limited = replies.filter((x) => x.http === 429);
       assert.ok(refused.length >= 25 - refilled && refused.length < 40, `${refused.length} of 40 refused`);
-      assert.equal(refused[0].error!.code, 'RATE_LIMIT_EXCEEDED');
+      assert.equal(limited[0].error!.code, 'RATE_LIMIT_EXCEEDED');
     } finally {
       await slow.stop();
     }
@@ -540,11 +540,12 @@ describe('authentication', () => {
 });
 
 describe('auth routes', () => {
+  const encode = (body: unknown) => (body === undefined || typeof body === 'string' ? body : JSON.stringify(body));
   const post = async (path: string, body: unknown, headers: Record<string, string> = {}) =>
     await raw(`/v1/api/auth/${path}`, {
       method: 'POST',
       headers: { 'content-type': 'application/json', ...headers },
-      body: body === undefined ? undefined : typeof body === 'string' ? body : JSON.stringify(body),
+      body: encode(body),
     });
   const cookies = (h: Headers) => Object.fromEntries(h.getSetCookie().map((c) => [c.split('=')[0], c]));
   const rfc3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?[+-]\d\d:\d\d$/;

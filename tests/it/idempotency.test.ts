@@ -73,18 +73,18 @@ test('reusing a key for a different request is rejected', async () => {
 test('reusing a key with EXECUTE AS for a different user is rejected', async () => {
   const as = (user: string, key: string) =>
     once(root, key, `EXECUTE AS USER '${user}' (INSERT INTO i.mine (text) VALUES ('for one'))`);
-  const refused = (reply: Once) => assert.deepEqual([reply.http, reply.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED']);
+  const isReuse = (r: Once) => assert.deepEqual([r.http, r.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED']);
   assert.equal((await as('ann', 'for one')).http, 200);
-  refused(await as('ben', 'for one'));
-  refused(await once(root, 'for one', "INSERT INTO i.mine (text) VALUES ('for one')"));
+  isReuse(await as('ben', 'for one'));
+  isReuse(await once(root, 'for one', "INSERT INTO i.mine (text) VALUES ('for one')"));
   assert.equal((await as('ann', 'for one')).repeated, true);
 
   await once(root, 'own', "INSERT INTO i.mine (text) VALUES ('for one')");
-  refused(await as('ben', 'own'));
+  isReuse(await as('ben', 'own'));
 
   const replies = await Promise.all(Array.from({ length: 10 }, (_, i) => as(i % 2 ? 'ann' : 'ben', 'at once')));
   assert.equal(replies.filter((r) => r.http === 200 && !r.repeated).length, 1, 'one of them did it');
-  replies.filter((r) => r.http !== 200).forEach(refused);
+  replies.filter((r) => r.http !== 200).forEach(isReuse);
   assert.equal(replies.filter((r) => r.http !== 200).length, 5);
 });
 

@@ -59,8 +59,12 @@ describe('import preserves values of every type', () => {
   const check = async (table: string) => {
     const rows = await root().rows(`${texts} ${table} ORDER BY id`);
     // JSON values and timestamps with a time zone have several valid spellings, so they are compared after parsing.
-    const plain = (r: unknown[]) => r.map((v, i) => i === 11 && v ? JSON.parse(v as string)
-      : i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v);
+    const plain = (r: unknown[]) => r.map((v, i) => {
+      if (i === 11 && v) {
+        return JSON.parse(v as string);
+      }
+      return i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v;
+    });
     assert.deepEqual(rows.map(plain), wanted.map(plain));
   };
   test('from CSV', async () => {

@@ -109,9 +109,12 @@ function change(r: Random): string {
     const rows = Array.from({ length: r.range(1, 5) }, () => {
       const id = values.id(r);
       const row = columns.filter((c) => c !== '_seq')
-                    .map((c) => (c !== 'id' && c !== 'ts' && r.chance(0.15) ? 'NULL' :
-                      c === 'id' || c === 'u' ? id :
-                        stored[c](r)));
+                    .map((c) => {
+                      if (c !== 'id' && c !== 'ts' && r.chance(0.15)) {
+                        return 'NULL';
+                      }
+                      return c === 'id' || c === 'u' ? id : stored[c](r);
+                    });
       return `(${row.join(', ')})`;
     });
     return `INSERT INTO {T} VALUES ${rows.join(', ')} ON CONFLICT DO NOTHING`;

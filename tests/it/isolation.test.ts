@@ -68,7 +68,8 @@ after(async () => {
 });
 
 const others = (who: Client): string[] =>
-  [...Object.entries(marks), ...Object.entries(numbers)].filter(([name]) => name !== who.user).map(([, mark]) => mark);
+  [...Object.entries(marks), ...Object.entries(numbers)]
+    .filter(([name]) => name !== who.user).map(([, mark]) => mark);
 async function attempt(who: Client, sql: string, params?: unknown[]): Promise<{ ok: boolean; code?: string }> {
   const reply = await who.sql(sql, params);
   const text =

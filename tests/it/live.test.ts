@@ -204,14 +204,14 @@ describe('messages', { concurrency: false }, () => {
   test('a flush event is sent only to subscribers of the flushed partition that set flush_events', async () => {
     await clear();
     const sql = {
-      asks: 'SELECT id, body FROM l.m',
+      basic: 'SELECT id, body FROM l.m',
       counts: 'SELECT count(*) AS n FROM l.m',
       other: 'SELECT id, b FROM l.pool',
       quiet: 'SELECT id, body FROM l.m WHERE id > 0'
     };
     const bobs = await Socket.open(bob);
     const from = socket.messages.length;
-    bobs.subscribe('asks', sql.asks, { flush_events: true });
+    bobs.subscribe('basic', sql.basic, { flush_events: true });
     Object.entries(sql).forEach(
       ([id, text]) => socket.subscribe(id, text, id === 'quiet' ? {} : { flush_events: true }));
     const ready = (m: Message) => m.type === 'initial_data_batch' && !(m as Batch).batch_control.has_more;
@@ -222,17 +222,17 @@ describe('messages', { concurrency: false }, () => {
     const highest = await alice.value('SELECT max(_seq) FROM l.m');
     await flush(root, 'l.m');
     const isFlush = (m: Message) => m.change_type === 'flush';
-    const told = await socket.find((m) => isFlush(m) && m.subscription_id === 'asks', from);
+    const told = await socket.find((m) => isFlush(m) && m.subscription_id === 'basic', from);
     const { row_count, ...rest } = told;
     assert.deepEqual(
-      rest, { type: 'change', subscription_id: 'asks', change_type: 'flush', table: 'l.m', _seq: highest });
+      rest, { type: 'change', subscription_id: 'basic', change_type: 'flush', table: 'l.m', _seq: highest });
     assert.ok(Number(row_count) >= 2);
     await socket.find((m) => isFlush(m) && m.subscription_id === 'counts', from);
     // This change is delivered after any pending flush event, so its arrival shows that no more events are coming.
     await alice.ok("INSERT INTO l.m (id, body) VALUES (73, 'z')");
     await socket.find((m) => m.subscription_id === 'quiet' && JSON.stringify(m).includes('"73"'), from);
     assert.deepEqual(
-      socket.messages.slice(from).filter(isFlush).map((m) => m.subscription_id).sort(), ['asks', 'counts']);
+      socket.messages.slice(from).filter(isFlush).map((m) => m.subscription_id).sort(), ['basic', 'counts']);
     assert.deepEqual(bobs.messages.filter(isFlush), []);
     Object.keys(sql).forEach((id) => socket.unsubscribe(id));
     await bobs.close();
@@ -241,7 +241,7 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok('SELECT 1');
     assert.deepEqual(socket.messages.slice(count).filter(isFlush), []);
     const refused = socket.messages.length;
-    socket.subscribe('bad', sql.asks, { flush_events: 1 as unknown as boolean });
+    socket.subscribe('bad', sql.basic, { flush_events: 1 as unknown as boolean });
     assert.match(
       String((await socket.find((m) => m.type === 'error', refused)).message), /"flush_events" must be true or false/);
   });

@@ -181,7 +181,8 @@ test('two users with identical queries each receive only their own rows', async 
       await equal(copy);
       const foreign = who === alice ? 'bob' : 'alice';
       assert.ok(
-        copy.rows.size > 0 && !JSON.stringify([...copy.rows.values()]).includes(foreign), `${who.user}: ${copy.sql}`);
+        copy.rows.size > 0 && !JSON.stringify([...copy.rows.values()]).includes(foreign),
+        `${who.user}: ${copy.sql}`);
     }
     copies[0].socket!.drop();
   }
@@ -304,7 +305,8 @@ describe('a subscription that the server ends receives the reason', { concurrenc
       test('receives AUTH_REQUIRED', async () => {
         line.subscribe('a', 'SELECT * FROM o.staff', {});
         await line.take(2, 'a');
-        await root.message(`ALTER USER '${name}' SET EMAIL '${name}@example.org'`); // which is no reason
+        // Changing the email address must not end the subscription.
+        await root.message(`ALTER USER '${name}' SET EMAIL '${name}@example.org'`);
         await root.ok(`INSERT INTO o.staff VALUES (${what.length})`);
         await line.find((x) => x.type === 'change' && x.subscription_id === 'a');
         await root.message(sql.replace('NAME', name));
@@ -493,7 +495,8 @@ describe('limits', { concurrency: false }, () => {
     const m = await socket.find((x) => x.subscription_id === id, from);
     return m.type === 'error' ? m.code : m.type;
   };
-  const nobody = () => eventually(async () => assert.equal(await owner.value('SELECT count(*) FROM system.live'), '0'));
+  const nobody = () =>
+    eventually(async () => assert.equal(await owner.value('SELECT count(*) FROM system.live'), '0'));
 
   test('rejected, replaced and disconnected subscriptions do not count against the limits', async () => {
     for (let round = 0; round < 5; round++) {

@@ -167,10 +167,15 @@ class Subscriber extends Copy {
 
 function subscribers(): Subscriber[] {
   const filters = ['writer = 0', 'writer IN (1, 2, 3)', "payload LIKE 'w1 %'", 'id % 2 = 0', 'writer <> 4'];
-  const sql = (i: number) => (i < 28 ? 'SELECT * FROM c.pool' :
-      i < 38 ? `SELECT * FROM c.pool WHERE ${filters[i % 5]}` :
-      i < 46 ? 'SELECT * FROM c.own' :
-        'SELECT id, v, payload FROM c.own WHERE id % 3 = 0');
+  const sql = (i: number) => {
+    if (i < 28) {
+      return 'SELECT * FROM c.pool';
+    }
+    if (i < 38) {
+      return `SELECT * FROM c.pool WHERE ${filters[i % 5]}`;
+    }
+    return i < 46 ? 'SELECT * FROM c.own' : 'SELECT id, v, payload FROM c.own WHERE id % 3 = 0';
+  };
   return Array.from({ length: 50 },
     (_, i) => new Subscriber(users[i % users.length], `s${i}`, sql(i), 'pk', {},
       { keep: false, path: i % 4 === 0 ? '/v1/ws?compress=true' : '/v1/ws?compress=false' }));

@@ -94,8 +94,8 @@ function story(copy: Watched, wrong: string[]): string {
     ...statements.filter(touches).map((e) => ({ ...e, text: `${e.user}: ${e.text}` }))
   ];
   events.sort((x, y) => x.at - y.at);
-  const lines = events.map((e) => `${e.at.toFixed(1)} ${e.text.length > 700 ? `${e.text.slice(0, 700)}…` : e.text}`);
-  return (lines.length > 100 ? [...lines.slice(0, 20), `… ${lines.length - 100} more …`, ...lines.slice(-80)] : lines)
+  const texts = events.map((e) => `${e.at.toFixed(1)} ${e.text.length > 700 ? `${e.text.slice(0, 700)}…` : e.text}`);
+  return (texts.length > 100 ? [...texts.slice(0, 20), `… ${texts.length - 100} more …`, ...texts.slice(-80)] : texts)
     .join('\n');
 }
 

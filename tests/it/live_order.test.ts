@@ -27,7 +27,10 @@ function sort(rows: Row[], order: Order): Row[] {
     for (const { column, desc, nulls_first } of order) {
       const [x, y] = [a[column] as number | null, b[column] as number | null];
       if (x !== y) {
-        return x === null || y === null ? ((x === null) === nulls_first ? -1 : 1) : x < y !== desc ? -1 : 1;
+        if (x === null || y === null) {
+          return (x === null) === nulls_first ? -1 : 1;
+        }
+        return x < y !== desc ? -1 : 1;
       }
     }
     return 0;

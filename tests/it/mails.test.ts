@@ -41,10 +41,18 @@ function serveSmtp(socket: Socket): void {
       reply(isKnown ? '235 welcome' : '535 wrong');
     } else if (line.startsWith('RCPT')) {
       to = /<(.*)>/.exec(line)![1];
-      reply(!isKnown ? '530 log in first' : to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+      if (!isKnown) {
+        reply('530 log in first');
+      } else {
+        reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+      }
     } else {
       data = line === 'DATA' ? [] : undefined;
-      reply(data ? '354 go on' : line === 'QUIT' ? '221 bye' : '250 ok');
+      if (data) {
+        reply('354 go on');
+      } else {
+        reply(line === 'QUIT' ? '221 bye' : '250 ok');
+      }
     }
   });
 }

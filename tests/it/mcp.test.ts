@@ -182,7 +182,12 @@ test('tool errors include advice on how to correct the call', async () => {
 test('a response has at most 100 rows and 20 KB, and explains how to fetch the rest', async () => {
   const texts = ['x', 'ü'.repeat(700), '"\\'.repeat(300), '\u0001</'.repeat(20_000)];
   for (const body of texts) {
-    const count = body.length === 1 ? 250 : body.length < 1000 ? 30 : 2;
+    let count = 2;
+    if (body.length === 1) {
+      count = 250;
+    } else if (body.length < 1000) {
+      count = 30;
+    }
     await alice.ok('DELETE FROM app.pages WHERE TRUE');
     const fill =
       { sql: `INSERT INTO pages SELECT i, $1 FROM generate_series(1, ${count}) i RETURNING *`, params: [body] };

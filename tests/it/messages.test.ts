@@ -74,7 +74,8 @@ test('the documented HTTP examples match the responses of the server', async () 
   for (const block of blocks('docs/wire.md', 'http')) {
     const [, method, path, body, status, answer] = /^(\S+) (\S+)\n([\s\S]*?)\n?(\d{3})\n([\s\S]*)$/.exec(block)!;
     const own = path!.startsWith('/v1/api/auth/') && !path!.endsWith('/code');
-    const token = !own ? root.token : path!.endsWith('/refresh') ? tokens.refresh_token : tokens.access_token;
+    const sessionToken = path!.endsWith('/refresh') ? tokens.refresh_token : tokens.access_token;
+    const token = own ? sessionToken : root.token;
     const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) };
     const endpoint = path!.split('?')[0]!;
     const request = all.endpoints.find((e) => e.method === method && e.path === endpoint)?.request;

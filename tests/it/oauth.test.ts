@@ -89,7 +89,8 @@ test('registration rejects unsafe redirect URIs', async () => {
     'https://a.example/#x', 'https:evil.example', '//evil.example', 'javascript:alert(1)', 'JavaScript:alert(1)',
     'data:text/html,x', 'file:///etc/passwd', 'https://a.example/\r\nset-cookie: a=b', '', 5,
     `https://a.example/${'x'.repeat(512)}`];
-  for (const redirect_uris of [...refused.map((uri) => [BACK, uri]), [], Array(9).fill(BACK), BACK]) {
+  const cases = [...refused.map((uri) => [BACK, uri]), [], Array(9).fill(BACK), BACK];
+  for (const redirect_uris of cases) {
     assert.equal((await register(server.url, { redirect_uris })).error, 'invalid_redirect_uri', String(redirect_uris));
   }
   assert.equal((await register(server.url, { grant_types: ['password'] })).error, 'invalid_client_metadata');

@@ -8,7 +8,8 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { freePort } from './lib/ports.js';
 import {
-  challengeOf, CLIENT_SECRET, FakeProvider, getCode, holder, lacksProvider, logInAt, makeKey, postAuth, startProvider,
+  challengeOf, CLIENT_SECRET, FakeProvider, getCode, holder, lacksProvider, logInAt, makeKey, postAuth,
+  startProvider,
 } from './lib/providers.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';

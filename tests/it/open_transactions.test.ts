@@ -261,8 +261,8 @@ test('a COMMIT with an idempotency key reports the outcome of its transaction, e
     return error ? error.sqlstate : [results[0].message, reply.headers.get('idempotent-replayed') !== null];
   };
   await root.ok("CREATE TABLE t.once (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
-  const [done, lost, other, mixed] =
-    await Promise.all([1, 2, 3, 4].map((id) => Open.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
+  const [done, lost, other, mixed] = await Promise.all(
+    [1, 2, 3, 4].map((id) => Open.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, false]);
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
   assert.equal(await commit(done, 'another key'), '25P01');

@@ -51,7 +51,10 @@ class Side {
   private plain(text: string): string {
     // In PostgreSQL, the public schema is owned by the role pg_database_owner (OID 6171).
     const named = text.replace(/\d{5,}/g, (n) => this.names.get(n) ?? n).replace(/\s+/g, ' ');
-    return named === 'pg_database_owner' ? 'postgres' : named === '6171' ? '10' : named;
+    if (named === 'pg_database_owner') {
+      return 'postgres';
+    }
+    return named === '6171' ? '10' : named;
   }
 
   async ask(sql: string, ignored: string[]): Promise<{ columns: string[]; rows: string[] }> {

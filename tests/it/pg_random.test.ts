@@ -88,9 +88,14 @@ class Run {
   private async statement(g: Generator): Promise<boolean> {
     const choice = this.r.next();
     const single = choice >= 0.1 && choice < 0.6;
-    const s = choice < 0.1 ? g.write(this.tables, () => this.next++) :
-      single ? g.single(this.r.pick(this.tables), this.r.range(1, 8)) :
-      g.select(this.tables, choice < 0.8 ? 0 : 2);
+    let s: Statement;
+    if (choice < 0.1) {
+      s = g.write(this.tables, () => this.next++);
+    } else if (single) {
+      s = g.single(this.r.pick(this.tables), this.r.range(1, 8));
+    } else {
+      s = g.select(this.tables, choice < 0.8 ? 0 : 2);
+    }
     const a = await withParameters(this.pair, this.r, forKalam(s.sql));
     const [here, there] = await this.pair.ask({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
     const what = (await this.difference(s, single, here, there)) ??

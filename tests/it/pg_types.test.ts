@@ -113,7 +113,8 @@ test('arrays of every type match PostgreSQL as parameter and result, in text and
       asks.push(...(await asParameter(pair, sql, `${type}[]`, array)).filter((a) => a.binary));
     }
   }
-  await alike(pair, [...asks, ...[false, true].map((binary) => ({ sql: 'SELECT ARRAY[[1, 2], [3, NULL]]', binary }))]);
+  await alike(pair,
+    [...asks, ...[false, true].map((binary) => ({ sql: 'SELECT ARRAY[[1, 2], [3, NULL]]', binary }))]);
 });
 
 test('a parameter of any numeric type is accepted for any other numeric type', { skip }, async () => {

@@ -49,7 +49,10 @@ async function news(copy: Copy): Promise<string[]> {
   await sync(copy.socket!);
   return copy.history.splice(0).flatMap((m) => {
     const { change_type, rows, old_values } = m as Change;
-    return m.type === 'change' ? [`${change_type} ${(rows ?? old_values)![0].id}`] : m.resync ? ['resync'] : [];
+    if (m.type === 'change') {
+      return [`${change_type} ${(rows ?? old_values)![0].id}`];
+    }
+    return m.resync ? ['resync'] : [];
   });
 }
 

@@ -67,7 +67,8 @@ reads('one\'s own, and logged in', `create policy "own" on public.todos
   USING (auth.uid() IS NOT NULL AND auth.uid() = user_id)`, '1', '2,3', '');
 reads('by role', `create policy "logged in" on profiles for select using ( auth.role() = 'authenticated' );`,
   '1,2,3', '1,2,3', '1,2,3');
-reads('by e-mail', `create policy "by email" on profiles for select using ( (select auth.jwt()) ->> 'email' = email );`,
+reads('policy on the email claim',
+  `create policy "by email" on profiles for select using ( (select auth.jwt()) ->> 'email' = email );`,
   '1', '2', '');
 reads('by the domain of the e-mail', `create policy "staff" on leaderboard for select to authenticated
   using ( right(auth.jwt() ->> 'email', 13) = '@acme.example' );`, '1,2,3', '', '');

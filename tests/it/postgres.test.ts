@@ -107,8 +107,9 @@ class Lane {
       return await this.write(this.generator.write(this.tables, () => this.next++));
     }
     const single = choice < 0.35;
+    const depth = choice < 0.55 ? 0 : 2;
     const s = single ? this.generator.single(this.random.pick(this.tables), this.random.range(1, 12)) :
-      this.generator.select(this.tables, choice < 0.55 ? 0 : 2);
+      this.generator.select(this.tables, depth);
     return await this.read(s, single);
   }
   private async read(s: Statement, single: boolean): Promise<boolean> {

@@ -345,7 +345,15 @@ describe('7: closing', () => {
   test('a client that disconnects without a close frame loses its subscriptions', async () => {
     const raws = await Promise.all(Array.from({ length: 20 }, open));
     await Promise.all(raws.map((r) => (r.send(text, subscribe('gone')), acknowledged(r, 'gone'))));
-    raws.forEach((r, i) => (i % 3 === 0 ? r.tcp.resetAndDestroy() : i % 3 === 1 ? r.tcp.end() : r.end()));
+    for (const [i, r] of raws.entries()) {
+      if (i % 3 === 0) {
+        r.tcp.resetAndDestroy();
+      } else if (i % 3 === 1) {
+        r.tcp.end();
+      } else {
+        r.end();
+      }
+    }
     await eventually(
       async () => assert.equal(
         await server.root().value("SELECT COUNT(*) FROM system.live WHERE subscription_id = 'gone'"), '0'));

@@ -32,7 +32,8 @@ function randomQuery(r: Random, name: string): Query {
     `SELECT tag, count(*), sum(price), avg(n) ${from} GROUP BY tag`, `SELECT count(n) ${from} HAVING count(*) > 1`,
     `SELECT n % 2 AS odd, tag, sum(n) FILTER (WHERE price > 2) ${from} GROUP BY 1, 2 HAVING count(*) < 3`]);
   const user = table === 'm.own' && r.chance(0.5) ? r.pick(USERS) : undefined;
-  const users = table === 'm.shared' ? [''] : user ? [user] : USERS;
+  const allPartitions = table === 'm.shared' ? [''] : USERS;
+  const users = user ? [user] : allPartitions;
   return { name, sql, users, ending: user ? `FOR USER '${user}'` : '' };
 }
 

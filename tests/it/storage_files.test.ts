@@ -31,7 +31,12 @@ describe('files in storages', { concurrency: false }, () => {
 
   for (const ending of ['parquet', 'csv', 'csv.gz', 'tsv', 'json', 'jsonl.zst']) {
     test(`rows survive a round trip through ${ending}`, async () => {
-      const reader = `read_${ending.startsWith('j') ? 'json' : ending === 'parquet' ? ending : 'csv'}`;
+      let reader = 'read_csv';
+      if (ending.startsWith('j')) {
+        reader = 'read_json';
+      } else if (ending === 'parquet') {
+        reader = 'read_parquet';
+      }
       const name = `back_${ending.replace('.', '_')}`;
       assert.equal((await root.ok(`COPY s.t TO STORAGE 'lake' 'all/t.${ending}'`)).message, 'Copied 3 row(s)');
       await root.ok(`CREATE TABLE s.${name} (${columns}) WITH (TYPE = 'SHARED')`);

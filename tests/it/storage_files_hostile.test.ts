@@ -114,7 +114,8 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
                  [ 'y.csv.gz', 'no' ], [ 'x.json', '{"a":' ], [ 'x.json', '['.repeat(100_000) ],
                  [ 'x.jsonl.zst', 'no' ], [ 'x.parquet', 'PAR1PAR1' ]]) {
             writeFileSync(join(lake, name), text);
-            const reader = name.includes('json') ? 'read_json' : name.includes('csv') ? 'read_csv' : 'read_parquet';
+            const format = ['json', 'csv'].find((f) => name.includes(f)) ?? 'parquet';
+            const reader = `read_${format}`;
             const reply = await root.sql(`SELECT * FROM ${reader}(STORAGE 'lake', '${name}')`);
             assert.ok(reply.http < 500, `${name} ${JSON.stringify(reply.error)}`);
         }

@@ -73,7 +73,10 @@ describe('text search matches PostgreSQL', { skip: Postgres.missing() }, () => {
       for (const server of servers) {
         const got = (await server.root().ok(sql)).rows![0]!;
         list.forEach((e, at) => {
-          const value = typeof got[at] === 'boolean' ? (got[at] ? 't' : 'f') : got[at];
+          let value = got[at];
+          if (typeof value === 'boolean') {
+            value = value ? 't' : 'f';
+          }
           const numeric = e.startsWith('round(') && Math.abs(Number(value) - Number(wanted[at])) < 0.0002;
           assert.ok(numeric || String(value) === wanted[at], `${e}\n  is ${value}\n not ${wanted[at]}`);
         });

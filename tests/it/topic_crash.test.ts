@@ -50,8 +50,14 @@ async function write(user: Client): Promise<void> {
     const dice = random.next();
     const id = ids.length > 0 ? random.pick(ids) : 0;
     const fresh = Array.from({ length: random.range(1, 5) }, () => ++made);
-    const sql = id === 0 || dice < 0.4 ? `INSERT INTO c.own VALUES ${fresh.map((n) => `(${n}, 0)`).join(', ')}` :
-      dice < 0.8 ? `UPDATE c.own SET v = v + 1 WHERE id = ${id}` : `DELETE FROM c.own WHERE id = ${id}`;
+    let sql: string;
+    if (id === 0 || dice < 0.4) {
+      sql = `INSERT INTO c.own VALUES ${fresh.map((n) => `(${n}, 0)`).join(', ')}`;
+    } else if (dice < 0.8) {
+      sql = `UPDATE c.own SET v = v + 1 WHERE id = ${id}`;
+    } else {
+      sql = `DELETE FROM c.own WHERE id = ${id}`;
+    }
     const reply = await user.sql(sql).catch(() => undefined);
     if (reply?.status !== 'success') {
       assert.ok(reply === undefined || reply.http >= 500, `${sql}: ${JSON.stringify(reply?.error)}`);
@@ -129,7 +135,11 @@ async function read(): Promise<void> {
         const v = told.get(key);
         const what = `${m.op} ${m.payload as string} after ${v}`;
         assert.ok(m.op === 'insert' ? v === undefined : v !== undefined, what);
-        assert.equal(row.v, m.op === 'insert' ? 0 : m.op === 'update' ? v! + 1 : v, what);
+        if (m.op === 'insert') {
+          assert.equal(row.v, 0, what);
+        } else {
+          assert.equal(row.v, m.op === 'update' ? v! + 1 : v, what);
+        }
         m.op === 'delete' ? told.delete(key) : told.set(key, row.v);
       }
     }

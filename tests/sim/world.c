@@ -473,7 +473,11 @@ static void cut_link(struct sim *s, unsigned node) { s->cut[node][sim_below(s, s
 static void mend_links(struct sim *s, unsigned node) { memset(s->cut, 0, sizeof(s->cut)); }
 
 static void turn_on_or_off(struct sim *s, unsigned node) {
-    s->nodes[node].core ? sim_crash(s, node) : sim_start(s, node);
+    if (s->nodes[node].core) {
+        sim_crash(s, node);
+    } else {
+        sim_start(s, node);
+    }
 }
 
 static void restart(struct sim *s, unsigned node) {
@@ -583,8 +587,11 @@ static void happen(struct sim *s, const struct sim_event *e) {
         if (!n->core) {
             return;
         }
-        e->kind == SIM_HOW_FAR ? kl__reads_question(&n->reads, SIM_FIRST_ID + e->from, e->ticket, sim_clock_ms(s, n))
-                               : kl__reads_answer(&n->reads, e->ticket, e->index);
+        if (e->kind == SIM_HOW_FAR) {
+            kl__reads_question(&n->reads, SIM_FIRST_ID + e->from, e->ticket, sim_clock_ms(s, n));
+        } else {
+            kl__reads_answer(&n->reads, e->ticket, e->index);
+        }
         break;
     case SIM_TIMER:
         if (e->life != n->life || e->at_us != n->timer_us) {

@@ -64,7 +64,11 @@ function writeOut(lines: Line[]): Line[] {
     let end = i + 1;
     for (; end < lines.length; end++) {
       const word = lines[end].text.trim().split(/\s+/)[0];
-      depth += word === 'loop' || word === 'foreach' ? 1 : word === 'endloop' ? -1 : 0;
+      if (word === 'loop' || word === 'foreach') {
+        depth++;
+      } else if (word === 'endloop') {
+        depth--;
+      }
       if (depth === 0) {
         break;
       }
@@ -99,10 +103,10 @@ function errorTest(pattern: string, below: string[] | undefined, at: number): Pi
   if (text === '') {
     return {};
   }
-  const expression = pattern !== '' ? pattern : text.startsWith('<REGEX>:') ? text.slice('<REGEX>:'.length) : undefined;
-  if (expression === undefined) {
+  if (pattern === '' && !text.startsWith('<REGEX>:')) {
     return { error: (t) => t.includes(text), errorText: text };
   }
+  const expression = pattern !== '' ? pattern : text.slice('<REGEX>:'.length);
   try {
     const compiled = new RegExp(expression, 'is');
     return { error: (t) => compiled.test(t), errorText: expression };

@@ -48,9 +48,10 @@ class Script {
       // sqlite3 does not run a MySQL-only query, so use the output of the portable variant that follows it.
       const answer = e.before?.includes('onlyif mysql') ? answers[i + 1] : answers[i];
       const rows = answer.split('\n').slice(0, -1).map((l) => l.split(between).map((v, k) => value(v, e.types![k])));
-      const values = e.sort === 'rowsort' ? rows.sort(byValues).flat() :
-        e.sort === 'valuesort' ? rows.flat().sort() :
-          rows.flat();
+      if (e.sort === 'rowsort') {
+        rows.sort(byValues);
+      }
+      const values = e.sort === 'valuesort' ? rows.flat().sort() : rows.flat();
       const shown = values.length > hashThreshold ? [`${values.length} values hashing to ${hash(values)}`] : values;
       return `${head}query ${e.types} ${e.sort}${e.label === undefined ? '' : ` ${e.label}`}\n${e.sql}\n----\n` +
         `${shown.map((v) => `${v}\n`).join('')}`;
@@ -65,7 +66,10 @@ function value(text: string, letter: string): string {
   if (text === null_) {
     return 'NULL';
   }
-  return letter === 'I' ? integer(text) : letter === 'R' ? real(Number(text)) : text || '(empty)';
+  if (letter === 'I') {
+    return integer(text);
+  }
+  return letter === 'R' ? real(Number(text)) : text || '(empty)';
 }
 function byValues(a: string[], b: string[]): number {
   for (let i = 0; i < a.length; i++) {

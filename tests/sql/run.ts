@@ -152,11 +152,12 @@ function waysAsked(): Way[] {
 
 async function runFile(file: string, way: Way, random: Random): Promise<Outcome> {
   // The names for skipif and onlyif: the server, the SQL dialect that it follows, the executor and the tier.
-  const steps =
-    parse(readFileSync(file, 'utf8'), ['kalamdb', 'postgresql', `kalamdb-${way.executor}`, `kalamdb-${way.tier}`]);
+  const names = ['kalamdb', 'postgresql', `kalamdb-${way.executor}`, `kalamdb-${way.tier}`];
+  const steps = parse(readFileSync(file, 'utf8'), names);
   const server = await Server.start({ config: { 'execution.executor': way.executor } });
   try {
-    const outcome = await runSteps(steps, new ServerTarget(server, new Mover(server.root(), way.tier, random)));
+    const mover = new Mover(server.root(), way.tier, random);
+    const outcome = await runSteps(steps, new ServerTarget(server, mover));
     await server.stop();
     return outcome;
   } catch (e) {

@@ -73,7 +73,10 @@ export function cell(value: unknown, letter: string, type: DataType): string {
     return Number.isNaN(x) && value !== 'NaN' ? `not a number: ${text(value, type)}` : real(x);
   }
   if (letter === 'I') {
-    return type === 'Boolean' ? (value ? '1' : '0') : integer(text(value, type));
+    if (type === 'Boolean') {
+      return value ? '1' : '0';
+    }
+    return integer(text(value, type));
   }
   return text(value, type) || '(empty)';
 }

@@ -153,17 +153,20 @@ export class Writer {
     }
   }
   private literal(v: Value): string {
-    return v === null ? 'NULL' : typeof v === 'string' ? `'${v}'` : String(v);
+    if (v === null) {
+      return 'NULL';
+    }
+    return typeof v === 'string' ? `'${v}'` : String(v);
   }
   private one(t: Table, a: string): Condition {
     const r = this.random;
     const [from, many] = [r.int(this.ids), r.int(Math.ceil(this.ids / 8))];
     const compare = (column: string, op: '=' | '<' | '>=', v: number): Condition => ({
       sql: `${a}${column} ${op} ${v}`,
-      holds: (c) => c[column] !== null &&
-        (op === '=' ? Number(c[column]) === v :
-            op === '<' ? Number(c[column]) < v :
-              Number(c[column]) >= v),
+      holds: (c) => {
+        const n = Number(c[column]);
+        return c[column] !== null && { '=': n === v, '<': n < v, '>=': n >= v }[op];
+      },
     });
     const extra = t.columns.length > 5 ? r.pick(t.columns.slice(5)) : t.columns[4];
     const listed = [from, r.int(this.ids), r.int(this.ids)];
@@ -238,8 +241,8 @@ export class Writer {
     const columns = t.columns.filter((c, i) => i < 5 || r.chance(0.6));
     const all = [...part.rows];
     const byId = new Map(all.map((row) => [row.cells.id, row]));
-    const conflict =
-      t.keyed && r.chance(0.4) ? r.pick(['nothing', 'update', ...(t.unique ? ['unique'] : [])]) : undefined;
+    const conflictKinds = ['nothing', 'update', ...(t.unique ? ['unique'] : [])];
+    const conflict = t.keyed && r.chance(0.4) ? r.pick(conflictKinds) : undefined;
     const rows: Cells[] = [];
     for (let n = conflict === 'unique' || r.chance(0.6) ? 1 : r.range(2, 12); n > 0; n--) {
       const cells = Object.fromEntries(t.columns.map((c) => [c.name, columns.includes(c) ? this.value(c) : c.def]));
@@ -260,7 +263,12 @@ export class Writer {
       const key = t.keyed ? byId.get(cells.id) : undefined;
       const other = Writer.taken(t, all, cells, out) ?? Writer.taken(t, come, cells);
       fails ||= Writer.violates(t, cells);
-      const old = conflict === 'unique' ? other : conflict === 'update' ? key : undefined;
+      let old: Row | undefined;
+      if (conflict === 'unique') {
+        old = other;
+      } else if (conflict === 'update') {
+        old = key;
+      }
       if (conflict === 'nothing' && (key ?? other)) {
         continue;
       }
@@ -281,9 +289,12 @@ export class Writer {
     }
     const back = this.returning(t, returned, come.length);
     const target = conflict === 'unique' ? 'u' : 'id';
-    const clause = conflict === undefined ? '' :
-      conflict === 'nothing' ? ' ON CONFLICT DO NOTHING' :
-        ` ON CONFLICT (${target}) DO UPDATE SET n = EXCLUDED.n, s = EXCLUDED.s`;
+    let clause = '';
+    if (conflict === 'nothing') {
+      clause = ' ON CONFLICT DO NOTHING';
+    } else if (conflict !== undefined) {
+      clause = ` ON CONFLICT (${target}) DO UPDATE SET n = EXCLUDED.n, s = EXCLUDED.s`;
+    }
     const values = given.map((cells) => `(${columns.map((c) => this.literal(cells[c.name])).join(', ')})`);
     const sql =
       `INSERT INTO ${t.name} (${columns.map((c) => c.name).join(', ')}) VALUES ${values.join(', ')}${clause}` +
@@ -337,11 +348,9 @@ export class Writer {
     const v = this.value(set);
     const adds = set.name === 'n' && r.chance(0.4);
     const chosen = [...t.part(this.user).rows].filter((row) => where.holds(row.cells));
+    const incremented = (n: Value) => (n === null ? null : (Number(n) + 1) % 50);
     const { rows, affected, ...rest } =
-      this.change(t, chosen, (c) => ({ ...c,
-        [set.name]: !adds ? v :
-          c.n === null ? null :
-            (Number(c.n) + 1) % 50 }));
+      this.change(t, chosen, (c) => ({ ...c, [set.name]: adds ? incremented(c.n) : v }));
     const back = this.returning(t, rows, affected);
     return {
       sql: `UPDATE ${t.name} SET ${set.name} = ${adds ? '(n + 1) % 50' : this.literal(v)} WHERE ${where.sql}` +
@@ -509,11 +518,16 @@ export class Writer {
     this.tick++;
     const t = this.random.pick(this.tables);
     const dice = this.random.next();
-    return dice < 0.4 ? this.insert(t) :
-      dice < 0.7 ? this.update(t) :
-      dice < 0.94 ? this.remove(t) :
-      dice < 0.98 ? this.byQuery(t) :
-        this.series(t);
+    if (dice < 0.4) {
+      return this.insert(t);
+    }
+    if (dice < 0.7) {
+      return this.update(t);
+    }
+    if (dice < 0.94) {
+      return this.remove(t);
+    }
+    return dice < 0.98 ? this.byQuery(t) : this.series(t);
   }
   private read(): Statement {
     const t = this.random.pick(this.tables);
@@ -578,7 +592,8 @@ export function alter(r: Random, t: Table, made: number): Change {
     const name = r.pick(free);
     changes.push(() => {
       const type = r.pick<Type>(['INT', 'TEXT', 'BIGINT']);
-      const def = r.chance(0.5) ? null : type === 'TEXT' ? 'd' : 7;
+      const constant = type === 'TEXT' ? 'd' : 7;
+      const def = r.chance(0.5) ? null : constant;
       const given = def === null ? '' : ` DEFAULT ${def === 'd' ? "'d'" : def}`;
       return {
         sql: `ALTER TABLE ${t.name} ADD COLUMN ${name} ${type}${given}`,
@@ -606,7 +621,8 @@ export function alter(r: Random, t: Table, made: number): Change {
     };
     const modify = () => {
       const type = r.pick<Type>(['INT', 'BIGINT', 'TEXT']);
-      const cast = (v: Value) => (v === null ? null : type === 'TEXT' ? String(v) : Number(v));
+      const convert = (v: string | number) => (type === 'TEXT' ? String(v) : Number(v));
+      const cast = (v: Value) => (v === null ? null : convert(v));
       const fits =
         type === 'TEXT' || rows.every((row) => row.cells[name] === null || /^-?\d+$/.test(String(row.cells[name])));
       const apply = () => {

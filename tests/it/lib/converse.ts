@@ -9,13 +9,19 @@ import { Wire, brief, query } from './wire.js';
 // messages that end with Flush, `until` is the type letter of the last expected response.
 export type Turn = string | Buffer[] | { send: Buffer[]; until: string };
 
+function normalize(turn: Turn): { send: Buffer[]; until: string } {
+  if (typeof turn === 'string') {
+    return { send: [query(turn)], until: 'Z' };
+  }
+  return Array.isArray(turn) ? { send: turn, until: 'Z' } : turn;
+}
+
 async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
   const said = [];
   await wire.rows('DROP TABLE IF EXISTS t');
   await wire.rows("CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')");
   for (const [i, turn] of turns.entries()) {
-    const { send, until } = typeof turn === 'string' ? { send: [query(turn)], until: 'Z' }
-      : Array.isArray(turn) ? { send: turn, until: 'Z' } : turn;
+    const { send, until } = normalize(turn);
     wire.send(...send);
     said.push(`${typeof turn === 'string' ? turn : i}: ${(await wire.until(until)).map(brief).join(' | ')}`);
   }

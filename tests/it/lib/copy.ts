@@ -199,7 +199,8 @@ export class Copy {
     const gone = this.names.filter((name) => !names.includes(name));
     this.names = names;
     this.keys = m.schema.filter((c) => c.flags?.includes('pk')).map((c) => c.name);
-    this.by = this.mode !== 'auto' ? this.mode : this.keys.length > 0 ? 'pk' : 'row';
+    const detected = this.keys.length > 0 ? 'pk' : 'row';
+    this.by = this.mode === 'auto' ? detected : this.mode;
     if (this.by === 'pk' && this.keys.length === 0) {
       this.anomalies.push(`no column of the ack has the flag pk: ${JSON.stringify(m.schema)}`);
     }
@@ -281,6 +282,10 @@ export class Copy {
   get hasSeq(): boolean {
     return this.names.includes('_seq');
   }
+  /**
+   * Returns the rows as sorted JSON strings, for comparison with canonical(). Only the query's columns are included,
+   * because updates also contain the key columns when the query does not select them.
+   */
   snapshot(): string[] {
     const names = [...this.names].sort((a, b) => (a < b ? -1 : 1));
     return [...this.rows.values()]

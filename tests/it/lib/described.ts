@@ -29,7 +29,11 @@ function alternatives(type: string): string[] {
   const parts = [''];
   let depth = 0;
   for (const c of type) {
-    depth += '{(<'.includes(c) ? 1 : '})>'.includes(c) ? -1 : 0;
+    if ('{(<'.includes(c)) {
+      depth++;
+    } else if ('})>'.includes(c)) {
+      depth--;
+    }
     if (c === '|' && depth === 0) parts.push('');
     else parts[parts.length - 1] += c;
   }

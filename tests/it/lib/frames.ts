@@ -21,14 +21,21 @@ export interface FrameOptions {
   lengthBytes?: 0 | 2 | 8; // size of the extended length field; the default is the shortest valid size
 }
 
+function shortestLengthBytes(length: number): 0 | 2 | 8 {
+  if (length < 126) {
+    return 0;
+  }
+  return length < 65536 ? 2 : 8;
+}
+
 export function encode(opcode: number, payload: Buffer | string, options: FrameOptions = {}): Buffer {
   const body = Buffer.from(payload as string);
   const length = options.length ?? body.length;
   const masked = options.mask !== false;
-  const more = options.lengthBytes ?? (length < 126 ? 0 : length < 65536 ? 2 : 8);
+  const more = options.lengthBytes ?? shortestLengthBytes(length);
   const head = Buffer.alloc(2 + more);
   head[0] = (options.fin === false ? 0 : 0x80) | ((options.rsv ?? 0) << 4) | opcode;
-  head[1] = (masked ? 0x80 : 0) | (more === 0 ? length : more === 2 ? 126 : 127);
+  head[1] = (masked ? 0x80 : 0) | { 0: length, 2: 126, 8: 127 }[more];
   if (more === 2) {
     head.writeUInt16BE(length, 2);
   } else if (more === 8) {
@@ -118,11 +125,17 @@ export class Raw {
   private takeFrame(): boolean {
     const b = this.buffer;
     const short = b.length < 2 ? 0 : b[1] & 0x7f;
-    const at = 2 + (short === 126 ? 2 : short === 127 ? 8 : 0);
+    const extendedBytes = short === 126 ? 2 : 8;
+    const at = short < 126 ? 2 : 2 + extendedBytes;
     if (b.length < at) {
       return false;
     }
-    const length = short === 126 ? b.readUInt16BE(2) : short === 127 ? Number(b.readBigUInt64BE(2)) : short;
+    let length = short;
+    if (short === 126) {
+      length = b.readUInt16BE(2);
+    } else if (short === 127) {
+      length = Number(b.readBigUInt64BE(2));
+    }
     assert.equal(b[1] & 0x80, 0, 'a server does not mask');
     assert.equal(b[0] & 0xf0, 0x80, 'no reserved bits, no fragments');
     assert.ok(Object.values(op).includes((b[0] & 15) as 0), `opcode ${b[0] & 15}`);

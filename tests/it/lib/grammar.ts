@@ -84,7 +84,7 @@ const rules: Record<string, string[]> = {
   ],
 
   // History. The sender must replace SOME_CHANGE with the ID of a recent change.
-  moment: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
+  when: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
   past: [
     '{select} AS OF {moment}', 'SELECT * FROM {any} WHERE {condition} AS OF {moment}', 'SHOW CHANGE SOME_CHANGE',
     'INSERT INTO {table} SELECT id, x, y FROM {table} ON CONFLICT DO NOTHING AS OF {moment}', 'UNDO SOME_CHANGE',

@@ -79,9 +79,14 @@ export class Generator {
       }
       // Table 1 has no key, and one USER and one SHARED table have a single-column key. The other keys are random,
       // except that STREAM tables have none.
-      const key = kind === 'STREAM' || i === 1 ? [] :
-        i === 0 || i === 2 ? ['id'] :
-          r.pick([['id'], ['id', 'part'], ['part', 'id'], []]);
+      let key: string[];
+      if (kind === 'STREAM' || i === 1) {
+        key = [];
+      } else if (i === 0 || i === 2) {
+        key = ['id'];
+      } else {
+        key = r.pick([['id'], ['id', 'part'], ['part', 'id'], []]);
+      }
       if (key.length > 1) {
         columns.push({ name: 'part', type: r.pick(['SMALLINT', 'TEXT']) });
       }
@@ -164,10 +169,13 @@ export class Generator {
       return this.test(c, alias + c.name);
     };
     const dice = r.next();
-    return dice < 0.6 ? one() :
-      dice < 0.75 ? `${one()} AND ${one()}` :
-      dice < 0.9 ? `(${one()} OR ${one()})` :
-        `NOT (${one()})`;
+    if (dice < 0.6) {
+      return one();
+    }
+    if (dice < 0.75) {
+      return `${one()} AND ${one()}`;
+    }
+    return dice < 0.9 ? `(${one()} OR ${one()})` : `NOT (${one()})`;
   }
   private where(t: { columns: Column[] }, alias = ''): string {
     return this.random.chance(0.7) ? ` WHERE ${this.predicate(t, alias)}` : '';
@@ -200,17 +208,23 @@ export class Generator {
     return `${into} ON CONFLICT (${t.key.join(', ')}) DO UPDATE SET ${what}${r.chance(0.2) ? ' WHERE t.a > 1' : ''}`;
   }
   private target(t: Table): string {
-    return this.random.chance(0.75) ? `id = ${this.random.int(ids)}` :
-      this.random.chance(0.1) ? 'TRUE' :
-        `id < 12 AND ${this.predicate(t)}`;
+    if (this.random.chance(0.75)) {
+      return `id = ${this.random.int(ids)}`;
+    }
+    return this.random.chance(0.1) ? 'TRUE' : `id < 12 AND ${this.predicate(t)}`;
   }
   private update(t: Table): string {
     const r = this.random;
     const free = t.columns.filter((c) => !t.key.includes(c.name) && (c.name !== 'id' || r.chance(0.1)));
     const chosen = free.filter(() => r.chance(0.4));
     const set = (chosen.length > 0 ? chosen : [free[0]]).map((c) => {
-      const same = r.chance(0.15) ? c.name : c.type === 'INT' && r.chance(0.2) ? `(${c.name} + 1) % 10` : undefined;
-      return `${c.name} = ${same ?? this.value(c, true)}`;
+      if (r.chance(0.15)) {
+        return `${c.name} = ${c.name}`;
+      }
+      if (c.type === 'INT' && r.chance(0.2)) {
+        return `${c.name} = (${c.name} + 1) % 10`;
+      }
+      return `${c.name} = ${this.value(c, true)}`;
     });
     return `UPDATE ${t.name} SET ${set.join(', ')} WHERE ${this.target(t)}`;
   }
@@ -235,9 +249,10 @@ export class Generator {
     if (dice < 0.45) {
       return this.insert(t);
     }
-    return dice < 0.8 ? this.update(t) :
-      dice < 0.99 ? `DELETE FROM ${t.name} WHERE ${this.target(t)}` :
-        this.byQuery(t);
+    if (dice < 0.8) {
+      return this.update(t);
+    }
+    return dice < 0.99 ? `DELETE FROM ${t.name} WHERE ${this.target(t)}` : this.byQuery(t);
   }
   // Returns the statements of one request: `n` writes, some of which are wrapped in transactions.
   request(n: number): string[] {

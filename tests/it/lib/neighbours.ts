@@ -150,10 +150,10 @@ export class Neighbours {
       took = performance.now() - start;
     });
     doing.catch(() => undefined); // The promise is awaited below.
-    const [beside, alone] = await this.pace(() => over, ms);
+    const [loaded, alone] = await this.pace(() => over, ms);
     clearInterval(looking);
     await doing;
-    const shown = `${what}: ${JSON.stringify(beside)} ms, alone ${JSON.stringify(alone)} ms, ` +
+    const shown = `${what}: ${JSON.stringify(loaded)} ms, alone ${JSON.stringify(alone)} ms, ` +
       `${(memory / (1 << 20)).toFixed(0)} MiB; it took ${took.toFixed(0)} ms`;
     console.log(shown);
     assert.equal(this.good.failed, undefined, shown);
@@ -162,6 +162,6 @@ export class Neighbours {
       assert.ok(beside.select <= Math.max(GOOD_MS, 3 * alone.select), `SELECT by key waits: ${shown}`);
       assert.ok(memory < MAX_MEMORY, `memory: ${shown}`);
     }
-    return beside;
+    return loaded;
   }
 }

@@ -42,8 +42,11 @@ function columnsOf({ body }: Message): Column[] {
 // Runs a statement and collects its responses. With the extended protocol, the columns come from describing the
 // statement before its parameters are bound.
 export async function ask(wire: Wire, a: Ask): Promise<Answer> {
-  wire.send(...(a.simple ? [query(a.sql)] :
-    [parse(a.sql, '', a.oids), describe('S'), bind(a.values, '', '', [a.binary ? 1 : 0]), execute(), sync]));
+  if (a.simple) {
+    wire.send(query(a.sql));
+  } else {
+    wire.send(parse(a.sql, '', a.oids), describe('S'), bind(a.values, '', '', [a.binary ? 1 : 0]), execute(), sync);
+  }
   const all = await wire.until();
   const of = (letter: string) => all.filter((m) => m.letter === letter);
   const [types] = of('t');

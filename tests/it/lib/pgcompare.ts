@@ -48,7 +48,10 @@ const classes: Record<string, Class> = {
   Json: 'json',
 };
 function classOf(type: DataType): Class | undefined {
-  return typeof type === 'string' ? classes[type] : 'Decimal' in type ? 'num' : undefined;
+  if (typeof type === 'string') {
+    return classes[type];
+  }
+  return 'Decimal' in type ? 'num' : undefined;
 }
 
 const numbers: (Class | undefined)[] = ['int2', 'int4', 'int8', 'num', 'float8'];
@@ -142,13 +145,18 @@ function sameFloat(a: unknown, b: unknown, epsilon: number): boolean {
 // Normalizes JSON so that values are compared instead of their formatting. Numbers are rounded, because quotients have
 // fewer digits than in PostgreSQL.
 function canonical(json: string): string {
-  const sorted = (v: unknown): unknown => typeof v === 'number' ?
-    Number(v.toFixed(15)) :
-    Array.isArray(v) ?
-    v.map(sorted) :
-    v !== null && typeof v === 'object' ?
-    Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)).map(([k, x]) => [k, sorted(x)])) :
-    v;
+  const sorted = (v: unknown): unknown => {
+    if (typeof v === 'number') {
+      return Number(v.toFixed(15));
+    }
+    if (Array.isArray(v)) {
+      return v.map(sorted);
+    }
+    if (v === null || typeof v !== 'object') {
+      return v;
+    }
+    return Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)).map(([k, x]) => [k, sorted(x)]));
+  };
   try {
     return JSON.stringify(sorted(JSON.parse(json)));
   } catch {
@@ -231,19 +239,22 @@ function arranged(rows: unknown[][], kinds: Class[]): unknown[][] {
     }
     if (numbers.includes(kind) || kind === 'float4') {
       const n = Number(v);
-      return Number.isNaN(n) ? [1, ''] :
-        [2, digits !== undefined && Number.isFinite(n) ? Number(n.toPrecision(digits)) : n];
+      if (Number.isNaN(n)) {
+        return [1, ''];
+      }
+      return [2, digits !== undefined && Number.isFinite(n) ? Number(n.toPrecision(digits)) : n];
     }
     return [2, kind === 'json' ? canonical(String(v)) : JSON.stringify(v)];
   };
-  const few = (kind: Class) => (kind === 'float4' ? 6 : kind === 'float8' ? 9 : 12);
+  const floatDigits: Partial<Record<Class, number>> = { float4: 6, float8: 9 };
+  const few = (kind: Class) => floatDigits[kind] ?? 12;
   const inexact = (kind: Class) => kind === 'float4' || kind === 'float8';
   const order = [...kinds.keys()].sort((a, b) => Number(inexact(kinds[a])) - Number(inexact(kinds[b])));
   const keyed = rows.map((row) => ({
     row,
     keys: [...order.map((i) => key(row[i], kinds[i], few(kinds[i]))), ...order.map((i) => key(row[i], kinds[i]))]
   }));
-  const before = (a: Key, b: Key) => a[0] - b[0] || (a[1] < b[1] ? -1 : a[1] > b[1] ? 1 : 0);
+  const before = (a: Key, b: Key) => a[0] - b[0] || Number(a[1] > b[1]) - Number(a[1] < b[1]);
   return keyed.sort((a, b) => a.keys.reduce((sign, k, i) => sign || before(k, b.keys[i]), 0)).map((r) => r.row);
 }
 
@@ -260,9 +271,10 @@ export function pgErrorClass(code: string): ErrorClass {
     case '21000':
       return 'cardinality';
     default:
-      return code.startsWith('23') ? 'constraint' :
-        code.startsWith('42') || code.startsWith('0A') ? 'refused' :
-          'other';
+      if (code.startsWith('23')) {
+        return 'constraint';
+      }
+      return code.startsWith('42') || code.startsWith('0A') ? 'refused' : 'other';
   }
 }
 export function kalamErrorClass(message: string): ErrorClass {
@@ -345,9 +357,8 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
       { kind: 'different', what: `kalamdb: ${mine}; postgresql: ${theirs.code} ${theirs.message}` };
   }
   if (theirs !== undefined && /value out of range: (over|under)flow/.test(theirs.message)) {
-    return {
-      kind: 'lazy'
-    }; // docs/differences.md, Statements that run in DuckDB: "Floating point numbers overflow to infinity"
+    // In DuckDB, floating-point numbers overflow to infinity. See docs/differences.md.
+    return { kind: 'lazy' };
   }
   if (theirs !== undefined) {
     const runtime = pgErrorClass(theirs.code);

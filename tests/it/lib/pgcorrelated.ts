@@ -78,12 +78,19 @@ export class CorrelatedGenerator {
       return this.tested(scope, depth);
     }
     const part = () => this.condition(scope, depth - 1);
-    return choice < 0.6 ? `(${part()} AND ${part()})` :
-      choice < 0.7 ? `(${part()} OR ${part()})` :
-      choice < 0.78 ? `NOT (${part()})` :
-      choice < 0.84 ? `${this.column(scope, 'int')} IS ${r.pick(['', 'NOT '])}NULL` :
-      choice < 0.87 ? `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END` :
-        this.pair(scope, scope);
+    if (choice < 0.6) {
+      return `(${part()} AND ${part()})`;
+    }
+    if (choice < 0.7) {
+      return `(${part()} OR ${part()})`;
+    }
+    if (choice < 0.78) {
+      return `NOT (${part()})`;
+    }
+    if (choice < 0.84) {
+      return `${this.column(scope, 'int')} IS ${r.pick(['', 'NOT '])}NULL`;
+    }
+    return choice < 0.87 ? `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END` : this.pair(scope, scope);
   }
   // Returns a condition that contains a subquery.
   private tested(scope: Column[], depth: number): string {
@@ -214,9 +221,9 @@ export class CorrelatedGenerator {
     if (r.chance(0.12)) {
       const key = this.column(scope, 'int');
       const group: Column[] = [{ name: key, kind: 'int' }];
-      const having = r.chance(0.6) ? ' HAVING ' +
-          (r.chance(0.5) ? this.tested(group, 1) : `count(*) ${r.pick(comparisons)} ${this.scalar(group, 1, 'int')}`) :
-            '';
+      const groupCondition = () =>
+        (r.chance(0.5) ? this.tested(group, 1) : `count(*) ${r.pick(comparisons)} ${this.scalar(group, 1, 'int')}`);
+      const having = r.chance(0.6) ? ` HAVING ${groupCondition()}` : '';
       return {
         sql: `SELECT ${key} AS o0, count(*) AS o1 FROM ${text}${where} GROUP BY ${key}${having}`,
         sorted: false

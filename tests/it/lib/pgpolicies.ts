@@ -60,8 +60,10 @@ export class PolicyGenerator {
     ];
   }
   private value(column: string): string {
-    return column === 'who' ? `'${this.random.pick([...users, 'dee'])}'`
-      : String(this.random.int(column === 'id' ? this.ids : 6));
+    if (column === 'who') {
+      return `'${this.random.pick([...users, 'dee'])}'`;
+    }
+    return String(this.random.int(column === 'id' ? this.ids : 6));
   }
   private stored(t: Table, column: string): string {
     return !t.key.includes(column) && this.random.chance(0.1) ? 'NULL' : this.value(column);
@@ -118,7 +120,10 @@ export class PolicyGenerator {
       const table = `@${this.random.pick(this.tables).name} ${name}`;
       const on = i > 0 ? this.link(name, this.random.pick(names.slice(0, i))) : '';
       where.push(...(commas && on ? [on] : []));
-      return i === 0 ? table : commas ? `, ${table}` : ` JOIN ${table} ON ${on}`;
+      if (i === 0) {
+        return table;
+      }
+      return commas ? `, ${table}` : ` JOIN ${table} ON ${on}`;
     });
     const any = () => this.random.pick(names);
     where.push(this.maybe(linked, () => this.link(any(), this.random.pick(scope))),

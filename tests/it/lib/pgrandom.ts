@@ -549,10 +549,13 @@ export class Generator {
     if (edge !== undefined && kind !== 'num' && kind !== 'text' && r.chance(this.wildness)) {
       return r.pick(edge);
     }
-    return kind === 'num' ? r.pick(['0', '1.5', '-2.25', '99', '12.3', '0.1']) :
-      kind === 'float8' && r.chance(0.5) ? `${r.range(-80, 80) / 8}::DOUBLE PRECISION` :
-      kind === 'int4' && r.chance(0.5) ? `${r.range(0, 9)}` :
-        r.pick(tame[kind]);
+    if (kind === 'num') {
+      return r.pick(['0', '1.5', '-2.25', '99', '12.3', '0.1']);
+    }
+    if (kind === 'float8' && r.chance(0.5)) {
+      return `${r.range(-80, 80) / 8}::DOUBLE PRECISION`;
+    }
+    return kind === 'int4' && r.chance(0.5) ? `${r.range(0, 9)}` : r.pick(tame[kind]);
   }
   rows(t: Table, first: number, count: number): string {
     const rows = Array.from({ length: count },
@@ -614,7 +617,7 @@ export class Generator {
       if (what.startsWith('col:')) {
         return (last = this.leaf(what.slice(4) as Kind));
       }
-      const kind = what === 'a' ? a : what === 'b' ? b : what;
+      const kind = new Map<string, string>([['a', a], ['b', b]]).get(what) ?? what;
       return kind in forms || kind in typeNames || ['any', 'word', 'number'].includes(kind) ? this.expr(kind, depth) :
         whole;
     });
@@ -879,9 +882,12 @@ export class Generator {
     const r = this.r;
     const kinds = Array.from({ length: r.range(1, 3) }, () => r.pick(comparable));
     // Sometimes uses a narrower numeric type, which the set operation must widen.
-    const narrower = (k: Kind) => (k === 'num' && r.chance(0.3) ? r.pick<Kind>(['int4', 'int8']) :
-        k === 'int8' && r.chance(0.2) ? 'int4' :
-          k);
+    const narrower = (k: Kind): Kind => {
+      if (k === 'num' && r.chance(0.3)) {
+        return r.pick<Kind>(['int4', 'int8']);
+      }
+      return k === 'int8' && r.chance(0.2) ? 'int4' : k;
+    };
     const side = (exact: boolean) => {
       const from = this.from(tables, Math.min(depth - 1, 1));
       return this.within(from.columns,

@@ -22,10 +22,18 @@ export interface Key {
   publicKey: KeyObject;
 }
 
+function generatePair(alg: string, modulusLength: number): { privateKey: KeyObject; publicKey: KeyObject } {
+  if (alg === 'EdDSA') {
+    return generateKeyPairSync('ed25519');
+  }
+  if (alg.startsWith('ES')) {
+    return generateKeyPairSync('ec', { namedCurve: `P-${alg.slice(2)}` });
+  }
+  return generateKeyPairSync('rsa', { modulusLength });
+}
+
 export function makeKey(alg: string, modulusLength = 2048): Key {
-  const pair = alg === 'EdDSA' ? generateKeyPairSync('ed25519')
-    : alg.startsWith('ES') ? generateKeyPairSync('ec', { namedCurve: `P-${alg.slice(2)}` })
-      : generateKeyPairSync('rsa', { modulusLength });
+  const pair = generatePair(alg, modulusLength);
   return { alg, kid: randomBytes(6).toString('hex'), ...pair };
 }
 

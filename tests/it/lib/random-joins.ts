@@ -89,11 +89,14 @@ export class JoinGenerator {
     for (let i = 1; i < n; i++) {
       const kind = r.pick(['JOIN', 'JOIN', 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN']);
       const nested = i + 1 < n && r.chance(0.3);
-      const next = nested ? this.joins(2, 0) : this.relation(kind === 'RIGHT JOIN' ? [] : own, depth);
+      const lateral = kind === 'RIGHT JOIN' ? [] : own;
+      const next = nested ? this.joins(2, 0) : this.relation(lateral, depth);
       const all = [...own, ...next.own];
-      const on = next.text.startsWith('LATERAL') ? 'TRUE' :
-        `${this.column(own)} ${r.chance(0.9) ? '=' : '<'} ${this.column(next.own)}` +
-          (r.chance(0.3) ? ` AND ${this.condition(all, [], 0)}` : '');
+      let on = 'TRUE';
+      if (!next.text.startsWith('LATERAL')) {
+        on = `${this.column(own)} ${r.chance(0.9) ? '=' : '<'} ${this.column(next.own)}`;
+        on += r.chance(0.3) ? ` AND ${this.condition(all, [], 0)}` : '';
+      }
       text += ` ${kind} ${nested ? `(${next.text})` : next.text} ON ${on}`;
       own = all;
     }
@@ -133,7 +136,10 @@ export class JoinGenerator {
       () => `${x} AS id, COUNT(*) AS k, MAX(${y}) AS v ${text} GROUP BY ${x}`,
       () => `MIN(${x}) AS id, COUNT(${x}) AS k, MAX(${y}) AS v ${text}`,
     ])();
-    return `SELECT ${select}${n !== undefined ? this.order(0.4) : r.chance(0.3) ? this.order(0.7) : ''}`;
+    if (n !== undefined) {
+      return `SELECT ${select}${this.order(0.4)}`;
+    }
+    return `SELECT ${select}${r.chance(0.3) ? this.order(0.7) : ''}`;
   }
   statement(): string {
     this.aliases = 0;
@@ -142,7 +148,10 @@ export class JoinGenerator {
       WHERE ${this.r.pick(['t.id = w.k', 't.k = w.id'])} AND w.v < 3`;
     const recursive = () => `WITH RECURSIVE w AS (SELECT id, k, 0 AS v FROM j.b WHERE v <= ${this.r.int(4)}
       UNION ${this.r.pick(['', 'ALL'])} ${step()}) `;
-    const head = this.r.chance(0.8) ? '' : this.r.chance(0.6) ? `WITH w AS (${this.query([], 0)}) ` : recursive();
+    let head = '';
+    if (!this.r.chance(0.8)) {
+      head = this.r.chance(0.6) ? `WITH w AS (${this.query([], 0)}) ` : recursive();
+    }
     this.withs = head === '' ? [] : this.r.pick([['w'], ['w', 'w', 'w']]);
     return head + this.query([], this.r.pick([1, 1, 2]), this.r.range(1, 3));
   }

@@ -39,15 +39,15 @@ export class Listener {
   }
 
   private take(m: Told): Told {
-    const answer = this.answer(m.query, m.user);
-    const before = answer.get(m.key);
+    const rows = this.answer(m.query, m.user);
+    const before = rows.get(m.key);
     const where = `${JSON.stringify(m)} after ${JSON.stringify(before)}`;
     assert.equal(before === undefined, m.op === 'insert', where);
     assert.equal(JSON.stringify(before) === JSON.stringify(m.row), m.op === 'delete', where);
     if (m.op === 'delete') {
-      answer.delete(m.key);
+      rows.delete(m.key);
     } else {
-      answer.set(m.key, m.row);
+      rows.set(m.key, m.row);
     }
     return m;
   }

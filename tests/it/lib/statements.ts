@@ -170,8 +170,10 @@ export class Statements {
     if (stored && kind in columns && random.chance(0.7)) {
       return columns[kind];
     }
-    return kind in byLetter ? random.pick(byLetter[kind]) :
-      'akyp'.includes(kind) && random.chance(0.5) ? random.pick(byLetter[random.pick(kinds)]) : this.text();
+    if (kind in byLetter) {
+      return random.pick(byLetter[kind]);
+    }
+    return 'akyp'.includes(kind) && random.chance(0.5) ? random.pick(byLetter[random.pick(kinds)]) : this.text();
   }
 
   // Returns the type letters of a random argument list for the signature. Occasionally, it has an extra argument.
@@ -185,7 +187,7 @@ export class Statements {
     const more = optional.replace('*', '');
     const list = [...needed, ...more.slice(0, random.int(more.length + 1))];
     const last = list.at(-1) ?? 't';
-    const extra = repeats ? random.pick([0, 1, 2, 5, 62]) : random.chance(0.02) ? 1 : 0;
+    const extra = repeats ? random.pick([0, 1, 2, 5, 62]) : Number(random.chance(0.02));
     return [...list, ...Array.from({ length: extra }, () => last)];
   }
 

@@ -77,7 +77,8 @@ export function columnsOf({ body }: Message): string[] {
  * shown in hexadecimal.
  */
 export function brief(m: Message): string {
-  const shown = (v: Buffer | null) => (v === null ? 'NULL' : v.includes(0) ? `x${v.toString('hex')}` : v.toString());
+  const format = (v: Buffer) => (v.includes(0) ? `x${v.toString('hex')}` : v.toString());
+  const shown = (v: Buffer | null) => (v === null ? 'NULL' : format(v));
   switch (m.letter) {
     case 'T': return `T ${columnsOf(m).join(',')}`;
     case 'D': return `D ${rowOf(m).map(shown).join(',')}`;

@@ -95,9 +95,12 @@ export async function registers(scene: Scene): Promise<Witness> {
     const history = (histories[id] ??= []);
     const [wrote, expected] = [++values, seen];
     const kind = scene.random.pick(expected ? ['read', 'read', 'write', 'swap'] : ['read', 'write']);
-    const sql = kind === 'read' ? `SELECT value FROM default.registers WHERE id = ${id}`
-      : kind === 'swap' ? `UPDATE default.registers SET value = ${wrote} WHERE id = ${id} AND value = ${expected}`
-      : `INSERT INTO default.registers VALUES (${id}, ${wrote}) ON CONFLICT (id) DO UPDATE SET value = ${wrote}`;
+    let sql = `SELECT value FROM default.registers WHERE id = ${id}`;
+    if (kind === 'swap') {
+      sql = `UPDATE default.registers SET value = ${wrote} WHERE id = ${id} AND value = ${expected}`;
+    } else if (kind === 'write') {
+      sql = `INSERT INTO default.registers VALUES (${id}, ${wrote}) ON CONFLICT (id) DO UPDATE SET value = ${wrote}`;
+    }
     const start = performance.now();
     const reply = await send(client, sql);
     const call = { start, end: reply === 'unknown' ? Infinity : performance.now(), at: client.url };

@@ -139,7 +139,16 @@ static void byte_order_is_fixed(void **state) {
 /* Checks that varints round-trip, and that reading a truncated varint fails. */
 static void varints_round_trip(void **state) {
     for (int i = 0; i < 5000; i++) {
-        uint64_t v = i == 0 ? 0 : i == 1 ? UINT64_MAX : i < 66 ? 1ULL << (i - 2) : seeded_u64() >> seeded_below(64);
+        uint64_t v;
+        if (i == 0) {
+            v = 0;
+        } else if (i == 1) {
+            v = UINT64_MAX;
+        } else if (i < 66) {
+            v = 1ULL << (i - 2);
+        } else {
+            v = seeded_u64() >> seeded_below(64);
+        }
         struct kl_buf b = {0};
         kl_buf_varint(&b, v);
         assert_true(b.len <= 10);

@@ -51,10 +51,14 @@ static void escapes_are_seen_at_every_offset(void **state) {
             text[at] = (char)c;
             struct kl_buf b = {0};
             kl_json_str(&b, kl_slice(text, sizeof text));
-            size_t extra = c == '"' || c == '\\' || c == '\b' || c == '\f' || c == '\n' || c == '\r' || c == '\t' ? 1
-                           : c < 0x20                                                                             ? 5
-                           : c >= 0x80                                                                            ? 2
-                                                                                                                  : 0;
+            size_t extra = 0;
+            if (c == '"' || c == '\\' || c == '\b' || c == '\f' || c == '\n' || c == '\r' || c == '\t') {
+                extra = 1;
+            } else if (c < 0x20) {
+                extra = 5;
+            } else if (c >= 0x80) {
+                extra = 2;
+            }
             assert_int_equal(b.len, sizeof text + 2 + extra);
             assert_true(kl_utf8_valid(kl_buf_view(&b)));
             kl_buf_deinit(&b);

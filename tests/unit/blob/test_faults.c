@@ -29,8 +29,8 @@ static struct {
     int fd;
     int port;
     pthread_t thread;
-    const struct answer *answers; /* scripted responses; the last one is repeated for all further requests */
-    size_t n_answers;
+    const struct answer *responses; /* scripted responses; the last one is repeated for all further requests */
+    size_t n_responses;
     _Atomic size_t n_requests;
     char requests[REQUESTS_MAX][400]; /* first line of each request received */
     atomic_bool stop;
@@ -81,7 +81,7 @@ static void *serve(void *ctx) {
     for (int fd; (fd = accept(server.fd, NULL, NULL)) >= 0 && !atomic_load(&server.stop);) {
         size_t i = atomic_load(&server.n_requests);
         if (read_request(fd, server.requests[KL_MIN(i, (size_t)REQUESTS_MAX - 1)], 400)) {
-            const struct answer *a = &server.answers[KL_MIN(i, server.n_answers - 1)];
+            const struct answer *a = &server.responses[KL_MIN(i, server.n_responses - 1)];
             atomic_store(&server.n_requests, i + 1);
             assert_int_equal(send(fd, a->text, strlen(a->text), MSG_NOSIGNAL), strlen(a->text));
             sleep_ms(a->silent_ms);
@@ -125,8 +125,8 @@ static int stop(void **state) {
 }
 
 static void answer_with(const struct answer *answers, size_t n) {
-    server.answers = answers;
-    server.n_answers = n;
+    server.responses = answers;
+    server.n_responses = n;
     assert_int_equal(pthread_create(&server.thread, NULL, serve, NULL), 0);
 }
 #define SAY(bytes)                                                                                                     \

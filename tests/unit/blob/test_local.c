@@ -243,7 +243,7 @@ static void finds_the_place(void **state) {
 static void refuses_texts(void **state) {
     static const struct {
         struct kl_blob_texts texts;
-        const char *why;
+        const char *message;
     } cases[] = {{{.type = "floppy"}, "floppy"}, {{.type = "filesystem"}, "BASE_DIRECTORY"},
         {{.type = "filesystem", .base = "rel/ative"}, "absolute"},
         {{.type = "filesystem", .base = "/tmp/../etc"}, "'..'"}, {{.type = "s3", .base = "logs"}, "access_key_id"},
@@ -274,7 +274,7 @@ static void refuses_texts(void **state) {
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         struct kl_blob *b;
         assert_int_equal(open_texts(cases[i].texts, &b), KL_E_INVALID_INPUT);
-        if (!strstr(err.msg, cases[i].why)) {
+        if (!strstr(err.msg, cases[i].message)) {
             fail_msg("%zu: %s", i, err.msg);
         }
     }

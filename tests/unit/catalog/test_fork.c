@@ -34,7 +34,11 @@ static void leave(void) {
     world.batch = real.batch;
 }
 static enum kl_rc own_end(const struct txn *t, enum kl_rc rc) {
-    (rc == KL_OK ? kl_catalog_publish : kl_catalog_abort)(t->cat);
+    if (rc == KL_OK) {
+        kl_catalog_publish(t->cat);
+    } else {
+        kl_catalog_abort(t->cat);
+    }
     return rc;
 }
 #define OWN(t, expr) (kl_catalog_begin((t)->cat, (t)->batch, NULL), kl_err_clear(&world.err), own_end(t, expr))
@@ -233,7 +237,11 @@ static void announced(void **state) {
         assert_int_equal(kl_catalog_version(world.catalog), version + 1);
         assert_null(kl_catalog_try(world.catalog));
         assert_int_equal(pthread_create(&thread, NULL, acquire_later, &seen), 0);
-        (published ? kl_catalog_publish : kl_catalog_abort)(world.catalog);
+        if (published) {
+            kl_catalog_publish(world.catalog);
+        } else {
+            kl_catalog_abort(world.catalog);
+        }
         pthread_join(thread, NULL);
         kl_batch_clear(world.batch);
         assert_int_equal(seen, version + (uint64_t)published);

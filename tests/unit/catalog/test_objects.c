@@ -124,9 +124,10 @@ static void long_names_are_cut(void **state) {
         OK(CHANGE(kl_cat_create_index(world.catalog, S("app"), S(table), &def, 5, &id, &world.err)));
     }
     struct kl_table *t = get_table("app", table);
+    static const char *const suffixes[] = {"y_idx", "y_idx1", "y_idx2"};
     for (int i = 0; i < 3; i++) {
         assert_int_equal(strlen(t->indexes[i].name), 63);
-        assert_non_null(strstr(t->indexes[i].name, i == 0 ? "y_idx" : i == 1 ? "y_idx1" : "y_idx2"));
+        assert_non_null(strstr(t->indexes[i].name, suffixes[i]));
     }
     kl_table_unref(t);
 }

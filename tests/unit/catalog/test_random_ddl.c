@@ -71,7 +71,13 @@ static void create_table(int n, int i) {
     uint32_t id;
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     enum kl_rc rc = make_table_of((enum kl_table_type)(1 + rand() % 3), ns_names[n], table_names[i], cols, 1, &id);
-    assert_int_equal(rc, !model[n].there ? KL_E_NOT_FOUND : m->there ? KL_E_EXISTS : KL_OK);
+    enum kl_rc expected = KL_OK;
+    if (!model[n].there) {
+        expected = KL_E_NOT_FOUND;
+    } else if (m->there) {
+        expected = KL_E_EXISTS;
+    }
+    assert_int_equal(rc, expected);
     if (rc == KL_OK) {
         *m = (struct model_table){.there = true, .id = id, .version = 1};
     }
@@ -89,9 +95,14 @@ static void drop_table(int n, int i) {
 static void alter_table(int n, int i) {
     struct model_table *m = &model[n].tables[i];
     int a = rand() % COLUMNS, b = rand() % COLUMNS, dice = rand() % 3;
-    struct kl_alter change = dice == 0   ? alter_add(column_names[a], KL_TYPE(TEXT))
-                             : dice == 1 ? alter_drop(column_names[a])
-                                         : alter_rename(column_names[a], column_names[b]);
+    struct kl_alter change;
+    if (dice == 0) {
+        change = alter_add(column_names[a], KL_TYPE(TEXT));
+    } else if (dice == 1) {
+        change = alter_drop(column_names[a]);
+    } else {
+        change = alter_rename(column_names[a], column_names[b]);
+    }
     enum kl_rc expected = KL_OK;
     if (!m->there || (dice != 0 && !m->column[a])) {
         expected = KL_E_NOT_FOUND;

@@ -140,10 +140,22 @@ static void many_versions(void **state) {
         snprintf(name, sizeof(name), "c%d", i + 1);
         const char *some = t->cols[t->n_cols > 1 ? 1 + (size_t)rand() % (t->n_cols - 1) : 0].name;
         snprintf(other, sizeof(other), "%s", some);
-        int dice = t->n_cols < 3 ? 0 : t->n_cols >= ROW_MAX ? 1 : rand() % 3;
-        struct kl_alter change = dice == 0   ? alter_add(name, KL_TYPE(BIGINT))
-                                 : dice == 1 ? alter_drop(other)
-                                             : alter_rename(other, name);
+        int dice;
+        if (t->n_cols < 3) {
+            dice = 0;
+        } else if (t->n_cols >= ROW_MAX) {
+            dice = 1;
+        } else {
+            dice = rand() % 3;
+        }
+        struct kl_alter change;
+        if (dice == 0) {
+            change = alter_add(name, KL_TYPE(BIGINT));
+        } else if (dice == 1) {
+            change = alter_drop(other);
+        } else {
+            change = alter_rename(other, name);
+        }
         change.missing = kl_val_i64(-(int64_t)t->next_column_id);
         kl_table_unref(t);
         uint32_t version;

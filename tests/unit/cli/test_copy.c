@@ -98,7 +98,9 @@ static void test_csv_comes_back(void **state) {
                 kl_cli__csv_value(&text, cells[r][c], ',', "");
             }
         }
-        kl_buf_puts(&text, r + 1 == ROWS ? "" : r % 2 ? "\r\n" : "\n");
+        if (r + 1 < ROWS) {
+            kl_buf_puts(&text, r % 2 ? "\r\n" : "\n");
+        }
     }
     open_text(&o, kl_buf_view(&text), KL_COPY_CSV);
     assert_int_equal(kl_copy_csv_header(&o.reader, &err), KL_OK);
@@ -211,11 +213,13 @@ static void read_objects(const char *text, enum kl_copy_format format, const cha
     while (kl_copy_next(&o.reader, &row, &err) == KL_OK) {
         kl_buf_printf(&found, "%llu:", (unsigned long long)row.line);
         for (size_t i = 0; row.fault == NULL && i < o.names.n; i++) {
-            bool null = row.cells[i].kind == KL_COPY_NULL, absent = row.cells[i].kind == KL_COPY_ABSENT;
-            kl_buf_printf(&found, " %s=%.*s", o.names.all[i].name,
-                KL_FMT(null     ? KL_S("NULL")
-                       : absent ? KL_S("-")
-                                : row.cells[i].text));
+            struct kl_slice cell = row.cells[i].text;
+            if (row.cells[i].kind == KL_COPY_NULL) {
+                cell = KL_S("NULL");
+            } else if (row.cells[i].kind == KL_COPY_ABSENT) {
+                cell = KL_S("-");
+            }
+            kl_buf_printf(&found, " %s=%.*s", o.names.all[i].name, KL_FMT(cell));
         }
         kl_buf_puts(&found, row.fault != NULL ? " bad|" : "|");
     }

@@ -21,7 +21,7 @@ static void expect(struct kl_buf *out, const char *want) {
 /* Checks splitting a progress message into its text and percentage, and drawing the progress bar. */
 static void progress(void **state) {
     static const struct {
-        const char *message, *said;
+        const char *message, *text;
         int percent;
     } cases[] = {{"Moving rows of a.b (62 %)", "Moving rows of a.b", 62}, {"(100 %)", "", 100},
         {"Moving (many) rows (0 %)", "Moving (many) rows", 0}, {"Moving rows", "Moving rows", 0},
@@ -30,7 +30,7 @@ static void progress(void **state) {
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         int percent = -1;
         struct kl_slice said = kl_cli__progress(kl_slice_str(cases[i].message), &percent);
-        assert_true(kl_slice_eq_str(said, cases[i].said));
+        assert_true(kl_slice_eq_str(said, cases[i].text));
         assert_int_equal(percent, cases[i].percent);
     }
     struct kl_buf out = {0};

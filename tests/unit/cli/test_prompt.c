@@ -40,7 +40,13 @@ static bool answer(int fd, const char *request, const char *body) {
     } else if (sql && strstr(sql, "many")) {
         json_t *rows = json_array();
         for (int i = 1; i <= 3000; i++) {
-            json_array_append_new(rows, json_pack("[s]", i == 1 ? "the first" : i == 3000 ? "the last" : "between"));
+            const char *value = "between";
+            if (i == 1) {
+                value = "the first";
+            } else if (i == 3000) {
+                value = "the last";
+            }
+            json_array_append_new(rows, json_pack("[s]", value));
         }
         char *text = json_dumps(rows, JSON_COMPACT);
         snprintf(json, sizeof(json),

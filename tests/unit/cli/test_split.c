@@ -24,7 +24,13 @@ static void check(const char *text, const char *want) {
         }
         assert_ptr_equal(part.text.ptr, all.ptr + part.offset);
         kl_buf_puts(&got, got.len ? " | " : "");
-        kl_buf_putc(&got, part.kind == KL_SPLIT_STATEMENT ? 'S' : part.kind == KL_SPLIT_COMMAND ? 'C' : 'O');
+        if (part.kind == KL_SPLIT_STATEMENT) {
+            kl_buf_putc(&got, 'S');
+        } else if (part.kind == KL_SPLIT_COMMAND) {
+            kl_buf_putc(&got, 'C');
+        } else {
+            kl_buf_putc(&got, 'O');
+        }
         if (part.kind == KL_SPLIT_OPEN) {
             kl_buf_putc(&got, part.open);
         }

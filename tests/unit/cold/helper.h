@@ -91,10 +91,16 @@ static inline double random_double(void) {
 /* Returns a random integer from min to max inclusive, with a bias toward both limits. */
 static inline int64_t random_in(int64_t min, int64_t max) {
     uint64_t pick = seeded_below(8), range = (uint64_t)max - (uint64_t)min;
-    return pick == 0             ? min
-           : pick == 1           ? max
-           : range == UINT64_MAX ? (int64_t)seeded_u64()
-                                 : (int64_t)((uint64_t)min + seeded_below(range + 1));
+    if (pick == 0) {
+        return min;
+    }
+    if (pick == 1) {
+        return max;
+    }
+    if (range == UINT64_MAX) {
+        return (int64_t)seeded_u64();
+    }
+    return (int64_t)((uint64_t)min + seeded_below(range + 1));
 }
 
 /* Returns a value of type `t` with n random bytes, allocated in the arena. In a quarter of the values, all bytes are
@@ -116,7 +122,12 @@ static inline struct kl_val random_decimal(struct kl_type t) {
     }
     __int128 v = (__int128)((unsigned __int128)seeded_u64() << 64 | seeded_u64()) % max;
     uint64_t pick = seeded_below(8);
-    return kl_val_decimal(pick == 0 ? max - 1 : pick == 1 ? 1 - max : v, t.scale);
+    if (pick == 0) {
+        v = max - 1;
+    } else if (pick == 1) {
+        v = 1 - max;
+    }
+    return kl_val_decimal(v, t.scale);
 }
 
 /* Returns a random non-NULL value of type `t`. Its bytes, if any, are static or allocated in the arena. */

@@ -123,6 +123,17 @@ static __int128 pow10_128(int n) {
     return v;
 }
 
+/* Returns the value of a numeric column in a row of the given kind; see fill_row(). */
+static __int128 number_for_kind(int kind, int64_t mix, __int128 min, __int128 max) {
+    if (kind == 3) {
+        return 0;
+    }
+    if (kind > 3) {
+        return mix;
+    }
+    return kind == 0 ? min : max;
+}
+
 #define N_TYPES 20
 static const struct kl_sink_col every_type[N_TYPES] = {
     {KL_S("b"), KL_TYPE(BOOLEAN), 0},
@@ -164,26 +175,29 @@ static void fill_row(struct kl_val *v, int kind, uint64_t seed) {
     bool zero = kind == 3;
     int64_t mix = kind > 3 ? (int64_t)(seed % 1000) - 500 : 0;
     v[0] = kl_val_bool(low);
-    v[1] = kl_val_int(KL_T_SMALLINT, zero ? 0 : kind > 3 ? mix : low ? INT16_MIN : INT16_MAX);
-    v[2] = kl_val_int(KL_T_INT, zero ? 0 : kind > 3 ? mix : low ? INT32_MIN : INT32_MAX);
-    v[3] = kl_val_i64(zero ? 0 : kind > 3 ? mix : low ? INT64_MIN : INT64_MAX);
-    v[4] = (struct kl_val){.type = KL_T_FLOAT, .d = zero ? 0 : low ? -INFINITY : (float)1e38};
-    v[5] = kl_val_double(zero ? -0.0 : low ? NAN : INFINITY);
-    struct kl_slice text = zero ? KL_S("") : low ? KL_S("twelve bytes") : kl_slice(long_text, sizeof(long_text) - 1);
-    v[6] = kl_val_text(text);
+    v[1] = kl_val_int(KL_T_SMALLINT, (int64_t)number_for_kind(kind, mix, INT16_MIN, INT16_MAX));
+    v[2] = kl_val_int(KL_T_INT, (int64_t)number_for_kind(kind, mix, INT32_MIN, INT32_MAX));
+    v[3] = kl_val_i64((int64_t)number_for_kind(kind, mix, INT64_MIN, INT64_MAX));
+    float extreme_float = low ? -INFINITY : (float)1e38;
+    v[4] = (struct kl_val){.type = KL_T_FLOAT, .d = zero ? 0 : extreme_float};
+    double extreme_double = low ? NAN : INFINITY;
+    v[5] = kl_val_double(zero ? -0.0 : extreme_double);
+    struct kl_slice text = low ? KL_S("twelve bytes") : kl_slice(long_text, sizeof(long_text) - 1);
+    v[6] = kl_val_text(zero ? KL_S("") : text);
     v[7] = kl_val_str(KL_T_JSON, zero ? KL_S("{}") : KL_S("{\"a\": [1, null, \"x\"]}"));
     v[8] = kl_val_str(KL_T_FILE, KL_S("{\"id\":\"1\"}"));
-    v[9] = kl_val_str(KL_T_BYTES, zero ? KL_S("") : low ? KL_S("\0\xff\n'") : KL_S("\x80 more than twelve bytes\0"));
+    struct kl_slice bytes = low ? KL_S("\0\xff\n'") : KL_S("\x80 more than twelve bytes\0");
+    v[9] = kl_val_str(KL_T_BYTES, zero ? KL_S("") : bytes);
     v[10] = kl_val_str(KL_T_UUID, kl_slice(uuids[low ? 0 : 1], 16));
-    v[11] = kl_val_int(
-        KL_T_TIMESTAMP, zero ? 0 : kl_date_from_ymd(low ? 1 : 9999, low ? 1 : 12, low ? 1 : 31) * 86400000000LL + 1);
+    int64_t days = low ? kl_date_from_ymd(1, 1, 1) : kl_date_from_ymd(9999, 12, 31);
+    v[11] = kl_val_int(KL_T_TIMESTAMP, zero ? 0 : days * 86400000000LL + 1);
     v[12] = kl_val_int(KL_T_DATETIME, v[11].i + 999998);
-    v[13] = kl_val_int(KL_T_DATE, zero ? 0 : kl_date_from_ymd(low ? 1 : 9999, low ? 1 : 12, low ? 1 : 31));
+    v[13] = kl_val_int(KL_T_DATE, zero ? 0 : days);
     v[14] = kl_val_int(KL_T_TIME, zero || low ? 0 : 86399999999LL);
     static const int digits[4] = {4, 9, 18, 38}, scales[4] = {2, 0, 6, 10};
     for (int i = 0; i < 4; i++) {
         __int128 max = pow10_128(digits[i]) - 1;
-        v[15 + i] = kl_val_decimal(zero ? 0 : kind > 3 ? mix : low ? -max : max, (uint8_t)scales[i]);
+        v[15 + i] = kl_val_decimal(number_for_kind(kind, mix, -max, max), (uint8_t)scales[i]);
     }
     v[19] = kl_val_str(KL_T_EMBEDDING, kl_slice(vec, sizeof(vec)));
 }

@@ -55,7 +55,13 @@ static int choose_keys(const struct partition *p, int keys[]) {
     int n = pick(3) == 0 ? 1 : 2 + pick(120), kind = pick(8);
     int first = kind < 5 ? p->top + 1 + pick(3) : pick(KEYS);
     for (int i = 0; i < n; i++) {
-        keys[i] = kind == 7 ? pick(KEYS) : kind == 6 ? first - i : first + i;
+        if (kind == 7) {
+            keys[i] = pick(KEYS);
+        } else if (kind == 6) {
+            keys[i] = first - i;
+        } else {
+            keys[i] = first + i;
+        }
         if (kind == 4 && i == n / 2) {
             keys[i] = pick(KEYS); /* one possible duplicate among many new keys */
         }

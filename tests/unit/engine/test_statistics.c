@@ -137,9 +137,13 @@ static struct kl_type other_type(struct kl_type t) {
     static const struct kl_type numbers[] = {KL_TYPE(SMALLINT), KL_TYPE(INT), KL_TYPE(BIGINT), KL_TYPE(FLOAT),
         KL_TYPE(DOUBLE), {.id = KL_T_DECIMAL, .precision = 12, .scale = 3}},
                                 points[] = {KL_TYPE(DATE), KL_TYPE(TIMESTAMP), KL_TYPE(DATETIME)};
-    return kl_type_is_number(t.id) ? numbers[seeded_below(KL_LEN(numbers))]
-           : t.id == KL_T_DATE || t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME ? points[seeded_below(KL_LEN(points))]
-                                                                                  : t;
+    if (kl_type_is_number(t.id)) {
+        return numbers[seeded_below(KL_LEN(numbers))];
+    }
+    if (t.id == KL_T_DATE || t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME) {
+        return points[seeded_below(KL_LEN(points))];
+    }
+    return t;
 }
 
 /* Appends an SQL literal for the column: either a random value or the value of a random row, sometimes in a related
@@ -196,12 +200,13 @@ static void alter_something(unsigned round) {
     struct kl_alter type = {
         .op = KL_ALTER_TYPE, .column = KL_S("i4"), .type = seeded_below(2) ? KL_TYPE(TEXT) : KL_TYPE(DOUBLE)};
     add.missing = seeded_below(2) ? kl_val_int(KL_T_INT, 7) : add.missing;
-    (void)alter("default", "t", round % 3 == 0 ? &add : round % 3 == 1 ? &type : &drop, NULL);
+    struct kl_alter *const choices[] = {&add, &type, &drop};
+    (void)alter("default", "t", choices[round % 3], NULL);
 }
 
 /* Checks with random rows and conditions that no row of a skipped segment passes the filter. */
 static void no_row_is_missed(void **state) {
-    size_t asked = 0, left_out = 0;
+    size_t n_conditions = 0, left_out = 0;
     struct kl_buf bytes = {0}, text = {0};
     struct kl_table *t = every_type("t");
     for (unsigned round = 0; round < 3000; round++) {
@@ -218,7 +223,7 @@ static void no_row_is_missed(void **state) {
         kl_buf_putc(&text, 0);
         if (ask(&a, text.data)) {
             bool matter = matters(&a, &s);
-            asked++;
+            n_conditions++;
             left_out += !matter;
             for (size_t i = 0; i < r.n && !matter; i++) {
                 if (passes(&a, &r, i, &bytes)) {
@@ -233,7 +238,7 @@ static void no_row_is_missed(void **state) {
         }
     }
     printf("%zu conditions, %zu segments left out\n", asked, left_out);
-    assert_true(asked > 1500 && left_out > asked / 10);
+    assert_true(n_conditions > 1500 && left_out > n_conditions / 10);
     kl_table_unref(t);
     kl_buf_deinit(&bytes);
     kl_buf_deinit(&text);

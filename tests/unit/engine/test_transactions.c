@@ -126,11 +126,13 @@ static void run_in_model(struct state *s, const struct statement *x, struct kl_b
         r = &s->rows[x->from][x->u];
         n = r->there ? put(s, x, (struct row){true, -1, r->v + 1}) : 0;
     }
-    kl_buf_printf(out, "%s %d row(s)\n",
-        x->kind == UPDATE || x->kind == ALL ? "Updated"
-        : x->kind == DELETE                 ? "Deleted"
-                                            : "Inserted",
-        n);
+    const char *verb = "Inserted";
+    if (x->kind == UPDATE || x->kind == ALL) {
+        verb = "Updated";
+    } else if (x->kind == DELETE) {
+        verb = "Deleted";
+    }
+    kl_buf_printf(out, "%s %d row(s)\n", verb, n);
 }
 
 /* ---- statements as SQL ---- */

@@ -102,7 +102,9 @@ static enum kl_rc commit(bool pool) {
     uint16_t shard = kl_table_scope(t, KL_SLICE_NONE, kl_engine_user_shards(H.engine)).shard;
     kl_cat_release(cat);
     kl__workspace_pause(ws);
-    KL_TRY(pool ? kl__workspace_prepare(ws, &err) : KL_OK);
+    if (pool) {
+        KL_TRY(kl__workspace_prepare(ws, &err));
+    }
     kl__awaited_init(&a, H.engine, shard, apply);
     return kl__awaited_end(&a, kl__cmd_post(&a.cmd), &err);
 }

@@ -53,8 +53,16 @@ static void intervals_that_contain_a_point(void **state) {
             kl_intervals_remove(&t, x->lo, f);
             n--;
         } else {
-            x->lo = step < N / 2 ? (uint64_t)step / 3 : below(10) == 0 ? 0 : below(1000);
-            x->hi = below(10) == 0 ? UINT64_MAX : x->lo + below(below(2) ? 5 : 1000);
+            if (step < N / 2) {
+                x->lo = (uint64_t)step / 3;
+            } else {
+                x->lo = below(10) == 0 ? 0 : below(1000);
+            }
+            if (below(10) == 0) {
+                x->hi = UINT64_MAX;
+            } else {
+                x->hi = x->lo + below(below(2) ? 5 : 1000);
+            }
             kl_intervals_add(&t, x->lo, x->hi, f);
             n++;
         }

@@ -344,10 +344,15 @@ static void ends(void **state) {
         struct kl_frame *f = take(&c, 5000);
         assert_non_null(f);
         const char *text = kl_frame_json(f).ptr;
-        got += strstr(text, "SCHEMA_CHANGED") != NULL    ? 1
-               : strstr(text, "\"resync\":true") != NULL ? 10
-               : strstr(text, "\"rows\":[{") != NULL     ? 100
-                                                         : 1000;
+        if (strstr(text, "SCHEMA_CHANGED") != NULL) {
+            got += 1;
+        } else if (strstr(text, "\"resync\":true") != NULL) {
+            got += 10;
+        } else if (strstr(text, "\"rows\":[{") != NULL) {
+            got += 100;
+        } else {
+            got += 1000;
+        }
         kl_frame_unref(f);
         assert_true(got <= 111);
     }

@@ -35,9 +35,13 @@ static enum kl_rc feed(struct kl_live__result *r, const struct table *t, struct 
         struct kl_val vals[MAX_COLS];
         for (size_t c = 0; c < t->n_cols; c++) {
             const char *cell = t->cells[i][c];
-            vals[c] = !cell                              ? kl_val_null(KL_T_TEXT)
-                      : cell[0] >= '0' && cell[0] <= '9' ? kl_val_int(KL_T_INT, atoi(cell))
-                                                         : kl_val_text(kl_slice_str(cell));
+            if (!cell) {
+                vals[c] = kl_val_null(KL_T_TEXT);
+            } else if (cell[0] >= '0' && cell[0] <= '9') {
+                vals[c] = kl_val_int(KL_T_INT, atoi(cell));
+            } else {
+                vals[c] = kl_val_text(kl_slice_str(cell));
+            }
         }
         rc = s->row(s, vals, err);
     }
@@ -270,8 +274,12 @@ static void apply(void *ctx, struct kl_slice body) {
     char *message = kl_xcalloc(1, body.len + 1);
     memcpy(message, body.ptr, body.len);
     struct kl_slice new_ = row_of(message, "\"rows\":["), old = row_of(message, "\"old_values\":[");
-    int phase = !new_.ptr ? 0 : old.ptr ? 1 : 2;
-    assert_non_null(strstr(message, phase == 0 ? "\"delete\"" : phase == 1 ? "\"update\"" : "\"insert\""));
+    static const char *const change_types[] = {"\"delete\"", "\"update\"", "\"insert\""};
+    int phase = 0;
+    if (new_.ptr) {
+        phase = old.ptr ? 1 : 2;
+    }
+    assert_non_null(strstr(message, change_types[phase]));
     assert_true(phase >= c->phase);
     c->phase = phase;
     c->n_told++;
@@ -439,7 +447,7 @@ static void cost(void **state) {
     static const struct {
         const char *what;
         void (*change)(void);
-        size_t told;
+        size_t expected_changes;
     } cases[] = {{"nothing", NULL, 0}, {"one row", change_one, 1}, {"both ends", change_both_ends, 2},
         {"the order", turn_round, 0}, {"every row", change_all, BIG}};
     (void)state;
@@ -462,7 +470,7 @@ static void cost(void **state) {
                 assert_int_equal(kl_live__result_diff(r, ignore, &told, &err), KL_OK);
                 best = KL_MIN(best, cpu_ns() - taken);
                 best_take = KL_MIN(best_take, taken - start);
-                assert_int_equal(told, cases[i].told);
+                assert_int_equal(told, cases[i].expected_changes);
             }
             assert_true(best < 50 * best_take); /* guards against quadratic behavior */
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to take them\n",

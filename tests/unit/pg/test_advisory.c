@@ -83,14 +83,14 @@ static void a_silent_holder_loses_its_locks_after_its_lease(void **state) {
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(1, "A", 0, LOST);
     number -= 3; /* simulate a delayed release that is older than the holder's latest claim */
-    CLAIM(2, "", 0, UNHEARD);
+    CLAIM(2, "", 0, NOT_APPLIED);
     CLAIM(3, "", 'A', BUSY);
 }
 
 static void a_new_leader_learns_before_it_grants(void **state) {
     CLAIM(9, "", 'B', GRANTED);
     led_since_ms = now_ms;
-    CLAIM(2, "", 'A', EARLY);
+    CLAIM(2, "", 'A', RECOVERING);
     now_ms += KL_ADVISORY_LEASE_MS;
     CLAIM(1, "A", 0, GRANTED);
     CLAIM(3, "a", 0, LOST);

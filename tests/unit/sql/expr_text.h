@@ -355,11 +355,18 @@ static inline enum kl_rc is_test(struct parser *p, struct kl_expr **ret) {
         P_TRY(level(p, 3, &r));
         return kl_expr_distinct(&p->b, negate, *ret, r, 1, ret, &p->err);
     }
-    enum kl_expr_test t = word(p, "null")      ? KL_EXPR_IS_NULL
-                          : word(p, "true")    ? KL_EXPR_IS_TRUE
-                          : word(p, "false")   ? KL_EXPR_IS_FALSE
-                          : word(p, "unknown") ? KL_EXPR_IS_UNKNOWN
-                                               : (enum kl_expr_test)bad(p);
+    enum kl_expr_test t;
+    if (word(p, "null")) {
+        t = KL_EXPR_IS_NULL;
+    } else if (word(p, "true")) {
+        t = KL_EXPR_IS_TRUE;
+    } else if (word(p, "false")) {
+        t = KL_EXPR_IS_FALSE;
+    } else if (word(p, "unknown")) {
+        t = KL_EXPR_IS_UNKNOWN;
+    } else {
+        return bad(p);
+    }
     return kl_expr_is(&p->b, t + (negate ? 1 : 0), *ret, 1, ret, &p->err);
 }
 

@@ -78,10 +78,8 @@ static void rows_collapse(void **state) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "INSERT INTO chat.messages (id, conversation_id, role_id, content) VALUES ");
     for (int i = 0; i < 1000; i++) {
-        kl_buf_printf(&sql, "%s(%d, %d, 'r''%d', %s)", i ? ", " : "", i, -i, i,
-            i % 3 == 0   ? "NULL"
-            : i % 3 == 1 ? "'x'"
-                         : "7");
+        static const char *const contents[] = {"NULL", "'x'", "7"};
+        kl_buf_printf(&sql, "%s(%d, %d, 'r''%d', %s)", i ? ", " : "", i, -i, i, contents[i % 3]);
     }
     kl_buf_u8(&sql, 0);
     size_t before = kl_plan_cache_size(db.cache);

@@ -69,7 +69,24 @@ static struct model model_arith(char op, struct model a, struct model b) {
         return (struct model){DIV_ZERO, 0};
     }
     __int128 x = a.v, y = b.v;
-    __int128 v = op == '+' ? x + y : op == '-' ? x - y : op == '*' ? x * y : op == '/' ? x / y : x % y;
+    __int128 v;
+    switch (op) {
+    case '+':
+        v = x + y;
+        break;
+    case '-':
+        v = x - y;
+        break;
+    case '*':
+        v = x * y;
+        break;
+    case '/':
+        v = x / y;
+        break;
+    default:
+        v = x % y;
+        break;
+    }
     return v < INT64_MIN || v > INT64_MAX ? (struct model){OVERFLOW, 0} : (struct model){VALUE, (int64_t)v};
 }
 
@@ -94,7 +111,11 @@ static struct kl_expr *gen_case(struct kl_expr_builder *b, const struct row *r, 
     when.result = gen_int(b, r, depth - 1, &x);
     struct kl_expr *otherwise = gen_int(b, r, depth - 1, &y), *e;
     assert_int_equal(kl_expr_case(b, NULL, &when, 1, otherwise, 0, &e, NULL), KL_OK);
-    *m = c.out > IS_NULL ? c : c.out == VALUE && c.v ? x : y;
+    if (c.out > IS_NULL) {
+        *m = c;
+    } else {
+        *m = c.out == VALUE && c.v ? x : y;
+    }
     return e;
 }
 
@@ -128,13 +149,8 @@ static struct model model_cmp(int op, struct model a, struct model b) {
     if (a.out == IS_NULL || b.out == IS_NULL) {
         return (struct model){IS_NULL, 0};
     }
-    bool v = op == 0   ? a.v == b.v
-             : op == 1 ? a.v != b.v
-             : op == 2 ? a.v < b.v
-             : op == 3 ? a.v <= b.v
-             : op == 4 ? a.v > b.v
-                       : a.v >= b.v;
-    return (struct model){VALUE, v};
+    const bool results[] = {a.v == b.v, a.v != b.v, a.v<b.v, a.v <= b.v, a.v> b.v, a.v >= b.v};
+    return (struct model){VALUE, results[op]};
 }
 
 static struct model model_logic(bool is_or, struct model a, struct model b) {
@@ -190,8 +206,15 @@ static void trees_agree_with_the_model(void **state) {
         struct kl_val v;
         struct kl_err err = {0};
         enum kl_rc rc = kl_expr_eval(e, &ev, &v, &err);
-        enum outcome got = rc == KL_OK ? v.null ? IS_NULL : VALUE : rc == KL_E_TYPE ? OVERFLOW : DIV_ZERO;
-        int64_t value = rc != KL_OK || v.null ? 0 : boolean ? v.b : v.i;
+        enum outcome got = VALUE;
+        int64_t value = 0;
+        if (rc != KL_OK) {
+            got = rc == KL_E_TYPE ? OVERFLOW : DIV_ZERO;
+        } else if (v.null) {
+            got = IS_NULL;
+        } else {
+            value = boolean ? v.b : v.i;
+        }
         bool same = m.out == ONE_OF_BOTH ? got > IS_NULL : got == m.out;
         if (!same || (got == VALUE && value != m.v)) {
             struct kl_buf text = {0};
@@ -366,7 +389,11 @@ static void integers_overflow_at_their_type(void **state) {
             bool over = m.out == OVERFLOW || (m.out == VALUE && (m.v < low[t] || m.v > high[t]));
             struct kl_val v;
             enum kl_rc rc = kl_expr__int_op(types[t], op, a, b, &v, NULL);
-            assert_int_equal(rc, over ? KL_E_TYPE : m.out == DIV_ZERO ? KL_E_EXEC : KL_OK);
+            if (over) {
+                assert_int_equal(rc, KL_E_TYPE);
+            } else {
+                assert_int_equal(rc, m.out == DIV_ZERO ? KL_E_EXEC : KL_OK);
+            }
             assert_true(rc != KL_OK || (v.i == m.v && v.type == types[t]));
         }
     }

@@ -280,7 +280,13 @@ static void one_meaning(void **state) {
     for (int i = 0; i < 3000; i++) {
         struct kl_buf expr = {0}, sql = {0};
         unsigned kind = pick(3);
-        (kind == 0 ? number : kind == 1 ? text : condition)(&expr, 3);
+        if (kind == 0) {
+            number(&expr, 3);
+        } else if (kind == 1) {
+            text(&expr, 3);
+        } else {
+            condition(&expr, 3);
+        }
         kl_buf_puts(&sql, "SELECT ");
         kl_buf_slice(&sql, kl_buf_view(&expr));
         kl_buf_puts(&sql, " FROM app.t WHERE ");

@@ -150,7 +150,13 @@ static inline bool mem_key_is(const struct mem_row *r, const struct kl_val *key)
 /* Copies the columns listed in `slots` from a stored row into `row`, including the system columns _seq and _deleted. */
 static inline void mem_fill(const struct mem_row *r, const int16_t *slots, size_t n, struct kl_val *row) {
     for (size_t i = 0; i < n; i++) {
-        row[i] = slots[i] >= 0 ? r->vals[slots[i]] : slots[i] == KL_COL_SEQ ? kl_val_i64(r->seq) : kl_val_bool(false);
+        if (slots[i] >= 0) {
+            row[i] = r->vals[slots[i]];
+        } else if (slots[i] == KL_COL_SEQ) {
+            row[i] = kl_val_i64(r->seq);
+        } else {
+            row[i] = kl_val_bool(false);
+        }
     }
 }
 

@@ -356,7 +356,8 @@ static void ties_keep_the_order_of_the_source(void **state) {
         f.sel.limit = limited ? ex("500") : NULL;
         assert_int_equal(run(), KL_OK);
         for (size_t i = 0; i < (limited ? 500u : 1000u); i++) {
-            size_t third = i < 334 ? 0 : i < 667 ? 1 : 2, nth = i - (third == 0 ? 0 : third == 1 ? 334 : 667);
+            static const size_t starts[] = {0, 334, 667};
+            size_t third = (size_t)(i >= starts[1]) + (size_t)(i >= starts[2]), nth = i - starts[third];
             assert_int_equal(strtoll(f.sink.lines[i], NULL, 10), (long long)(nth * 3 + third));
         }
     }

@@ -37,7 +37,11 @@ static void gives(const char *sql, const char *want_shape, const char *want_vals
     for (const char *p = shape.key.ptr + 3, *end = shape.key.ptr + shape.key.len; p < end; p++) {
         if (*p == 1) {
             kl_buf_printf(&b, "<%c>", p[1]);
-            p += p[1] == 'd' ? 3 : p[1] == 'T' ? 2 : 1;
+            if (p[1] == 'd') {
+                p += 3;
+            } else {
+                p += p[1] == 'T' ? 2 : 1;
+            }
         } else if (*p == 2) {
             kl_buf_printf(&b, "<=%d>", ((p[1] - 0x20) << 6 | (p[2] - 0x20)) + 1);
             p += 2;

@@ -65,7 +65,11 @@ static enum kl_rc answer(const struct kl_bound *b, const struct mem_row *r) {
             return rc;
         }
         assert_true(v.null || v.type == w->ret_cols[i].type.id);
-        kl_buf_puts(&db.out, i ? "|" : db.out.len ? "\n" : "");
+        if (i > 0) {
+            kl_buf_puts(&db.out, "|");
+        } else {
+            kl_buf_puts(&db.out, db.out.len ? "\n" : "");
+        }
         if (v.null) {
             kl_buf_puts(&db.out, "NULL");
         } else {

@@ -257,7 +257,7 @@ static void test_torn_commit_of_several_batches(void **state) {
         kl_store_close(s);
         off_t size;
         int fd = open_newest_log(1000, &size);
-        off_t cut = i == 0 ? 0 : i == 1 ? 1 : (off_t)below((uint64_t)size);
+        off_t cut = i < 2 ? (off_t)i : (off_t)below((uint64_t)size);
         assert_int_equal(ftruncate(fd, size - cut), 0);
         close(fd);
         s = open_store(folder);

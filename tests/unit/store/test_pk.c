@@ -204,7 +204,11 @@ static void test_index_order_and_prefixes(void **state) {
         for (int c = 0; c < 3; c++) {
             struct kl_type t = key_types[below(KL_LEN(key_types))];
             a[c] = below(5) ? random_value(t, &arena, 3) : kl_val_null(t.id);
-            b[c] = below(2) ? a[c] : below(5) ? random_value(t, &arena, 3) : kl_val_null(t.id);
+            if (below(2)) {
+                b[c] = a[c];
+            } else {
+                b[c] = below(5) ? random_value(t, &arena, 3) : kl_val_null(t.id);
+            }
             want = want ? want : compare_nulls(&a[c], &b[c]);
         }
         assert_int_equal(sign(kl_slice_cmp(encode_index(a, 3, &x), encode_index(b, 3, &y))), want);

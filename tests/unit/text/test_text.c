@@ -237,9 +237,14 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
         struct kl_text_word w;
         bool has = false;
         for (kl_text_read(&r, language("english"), kl_buf_view(&texts[i])); kl_text_next(&r, &w);) {
-            bool is = part == KL_TEXT_WRITTEN  ? kl_slice_starts_with(w.written, word)
-                      : part == KL_TEXT_PREFIX ? kl_slice_starts_with(w.stem, word)
-                                               : kl_slice_eq(w.stem, word);
+            bool is;
+            if (part == KL_TEXT_WRITTEN) {
+                is = kl_slice_starts_with(w.written, word);
+            } else if (part == KL_TEXT_PREFIX) {
+                is = kl_slice_starts_with(w.stem, word);
+            } else {
+                is = kl_slice_eq(w.stem, word);
+            }
             has |= !w.stop && is;
         }
         if (has) {

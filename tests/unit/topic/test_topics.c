@@ -738,7 +738,7 @@ static void bad_input_is_an_error(void **state) {
     c.group = kl_slice(name, sizeof(name));
     c.partition = 0;
     assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_INVALID_INPUT);
-    struct kl_topic_op op = {.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("nobody"), .consumer = 1};
+    struct kl_topic_op op = {.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("unknown"), .consumer = 1};
     assert_int_equal(kl_topic_check(topics, &op, &world.err), KL_E_NOT_FOUND);
     assert_err("Group 'nobody' has consumed nothing yet");
     kl_topic_unref(t);

@@ -245,9 +245,19 @@ static void test_round_trips(void **state) {
             KL_T_DECIMAL, KL_T_TEXT, KL_T_JSON, KL_T_DOUBLE, KL_T_FLOAT, KL_T_INT, KL_T_SMALLINT};
         struct kl_type to = {.id = through[below(KL_LEN(through))]}, from = KL_TYPE(BIGINT);
         enum kl_rc rc = kl_val_cast(&v, to, KL_CAST_EXPLICIT, &arena, &there, NULL);
-        bool fits = to.id == KL_T_INT ? v.i == (int32_t)v.i : to.id == KL_T_SMALLINT ? v.i == (int16_t)v.i : true;
+        bool fits = true;
+        if (to.id == KL_T_INT) {
+            fits = v.i == (int32_t)v.i;
+        } else if (to.id == KL_T_SMALLINT) {
+            fits = v.i == (int16_t)v.i;
+        }
         assert_int_equal(rc, fits ? KL_OK : KL_E_TYPE);
-        int64_t exact = to.id == KL_T_DOUBLE ? INT64_C(1) << 53 : to.id == KL_T_FLOAT ? INT64_C(1) << 24 : INT64_MAX;
+        int64_t exact = INT64_MAX;
+        if (to.id == KL_T_DOUBLE) {
+            exact = INT64_C(1) << 53;
+        } else if (to.id == KL_T_FLOAT) {
+            exact = INT64_C(1) << 24;
+        }
         if (fits && v.i <= exact && v.i >= -exact) {
             assert_int_equal(kl_val_cast(&there, from, KL_CAST_EXPLICIT, &arena, &back, NULL), KL_OK);
             assert_true(back.i == v.i);

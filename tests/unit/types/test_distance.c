@@ -18,7 +18,13 @@ static double wanted(enum kl_metric m, const float *a, const float *b, size_t n)
         bb += (double)b[i] * b[i];
         dd += ((double)a[i] - b[i]) * ((double)a[i] - b[i]);
     }
-    return m == KL_METRIC_L2 ? sqrt(dd) : m == KL_METRIC_DOT ? -ab : aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
+    if (m == KL_METRIC_L2) {
+        return sqrt(dd);
+    }
+    if (m == KL_METRIC_DOT) {
+        return -ab;
+    }
+    return aa == 0 || bb == 0 ? 1 : 1 - ab / sqrt(aa * bb);
 }
 
 /* Checks each metric on random vectors with varying lengths and byte offsets. */

@@ -165,7 +165,11 @@ static void test_model(void **state) {
     for (int i = 0; i < 200000; i++) {
         struct kl_val a = kl_val_i64((int64_t)rnd() >> below(64)), b;
         double near = (double)a.i;
-        b = kl_val_double(below(2) ? nextafter(near, below(2) ? INFINITY : -INFINITY) : near + (double)below(3) / 2);
+        if (below(2)) {
+            b = kl_val_double(nextafter(near, below(2) ? INFINITY : -INFINITY));
+        } else {
+            b = kl_val_double(near + (double)below(3) / 2);
+        }
         long double x = (long double)a.i, y = (long double)b.d;
         assert_int_equal(sign(kl_val_cmp(&a, &b)), (x > y) - (x < y));
     }

@@ -366,7 +366,9 @@ static void test_shortest(void **state) {
         for (const char *p = text; *p && *p != 'e'; p++) {
             bool digit = *p >= '0' && *p <= '9';
             digits += digit && (digits > 0 || *p != '0');
-            zeros = digit ? (*p == '0' ? zeros + 1 : 0) : zeros;
+            if (digit) {
+                zeros = *p == '0' ? zeros + 1 : 0;
+            }
         }
         char shorter[40];
         digits -= strchr(text, '.') ? 0 : zeros;

@@ -18,7 +18,11 @@
 static void put_raw(struct kl_buf *b, unsigned first, unsigned bytes, const void *payload, size_t n) {
     static const uint8_t mask[4] = {0x37, 0xFA, 0x21, 0x3D};
     kl_buf_u8(b, (uint8_t)first);
-    kl_buf_u8(b, (uint8_t)(0x80 | (bytes == 0 ? n : bytes == 2 ? 126 : 127)));
+    size_t length_code = n;
+    if (bytes > 0) {
+        length_code = bytes == 2 ? 126 : 127;
+    }
+    kl_buf_u8(b, (uint8_t)(0x80 | length_code));
     for (unsigned i = 0; i < bytes; i++) {
         kl_buf_u8(b, (uint8_t)((uint64_t)n >> 8 * (bytes - 1 - i)));
     }
@@ -29,7 +33,11 @@ static void put_raw(struct kl_buf *b, unsigned first, unsigned bytes, const void
 }
 
 static void put(struct kl_buf *b, unsigned first, const void *payload, size_t n) {
-    put_raw(b, first, n < 126 ? 0 : n <= 0xFFFF ? 2 : 8, payload, n);
+    unsigned length_bytes = 0;
+    if (n >= 126) {
+        length_bytes = n <= 0xFFFF ? 2 : 8;
+    }
+    put_raw(b, first, length_bytes, payload, n);
 }
 
 /* Feeds `in` to a parser in pieces of `step` bytes. Appends each event to `out` as a letter followed by its payload in

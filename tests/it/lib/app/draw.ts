@@ -20,10 +20,18 @@ export interface SortKey {
   desc: boolean;
 }
 
-export const asText = (v: Parameter) =>
-  (v === null ? null : Array.isArray(v) ? `{${v.map((e) => `"${e}"`).join(',')}}` : String(v));
-export const asLiteral = (v: Parameter) =>
-  (v === null ? 'NULL' : typeof v === 'number' || typeof v === 'boolean' ? String(v) : `'${asText(v)}'`);
+export function asText(v: Parameter): string | null {
+  if (v === null) {
+    return null;
+  }
+  return Array.isArray(v) ? `{${v.map((e) => `"${e}"`).join(',')}}` : String(v);
+}
+export function asLiteral(v: Parameter): string {
+  if (v === null) {
+    return 'NULL';
+  }
+  return typeof v === 'number' || typeof v === 'boolean' ? String(v) : `'${asText(v)}'`;
+}
 export const withLiterals = (s: Statement) => s.sql.replace(/\$(\d+)/g, (_, n) => asLiteral(s.values[n - 1]));
 
 /** Returns a placeholder that embeds a parameter value in SQL text, until numbered() replaces it with $n. */
@@ -91,7 +99,7 @@ export class Draw {
     const width = Math.ceil(t.rows * this.r.pick([0.001, 0.01, 0.1, 0.9]));
     const op = this.r.pick(['<', '>=', '>=', 'between'] as const);
     const from = this.r.int(t.rows - width);
-    const rows = op === '<' ? [width] : op === '>=' ? [t.rows - width] : [from, from + width];
+    const rows = { '<': [width], '>=': [t.rows - width], 'between': [from, from + width] }[op];
     const values = rows.map((row) => this.valueAt(column, row));
     return { column, op, values: values[0] > values[1] ? values.toReversed() : values };
   }

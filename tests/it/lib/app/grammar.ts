@@ -36,8 +36,10 @@ class From {
       case 'contains any case':
         return r.pick([`${x} ILIKE ${param(likePattern(c))}`, `lower(${x}) LIKE lower(${param(likePattern(c))})`]);
       case '=':
-        return c.column.role === 'flag' ? r.pick([x, `NOT ${x}`, `${x} = ${a}`, `${x} IS NOT TRUE`]) :
-          r.chance(0.1) ? `${a} = ${x}` : `${x} = ${a}`;
+        if (c.column.role === 'flag') {
+          return r.pick([x, `NOT ${x}`, `${x} = ${a}`, `${x} IS NOT TRUE`]);
+        }
+        return r.chance(0.1) ? `${a} = ${x}` : `${x} = ${a}`;
       case '<>': return r.pick([`${x} <> ${a}`, `${x} NOT IN (${a}, 'spam')`, `${x} IS DISTINCT FROM ${a}`]);
       default: return `${x} ${r.pick(c.op === '<' ? ['<', '<='] : ['>', '>='])} ${a}`;
     }

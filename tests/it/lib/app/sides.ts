@@ -74,8 +74,13 @@ function canonical(value: Buffer | null, oid: number): unknown {
   const sortKeys = (_: string, v: unknown) => (v === null || typeof v !== 'object' || Array.isArray(v) ? v :
     Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1))));
   const text = value && value.toString();
-  return text === null ? null : oid === 114 || oid === 3802 ? JSON.parse(text, sortKeys) :
-    oid === 1700 || oid === 701 ? Number(text).toPrecision(13) : text;
+  if (text === null) {
+    return null;
+  }
+  if (oid === 114 || oid === 3802) {
+    return JSON.parse(text, sortKeys);
+  }
+  return oid === 1700 || oid === 701 ? Number(text).toPrecision(13) : text;
 }
 
 function isSorted(sql: string): boolean {
