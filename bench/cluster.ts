@@ -36,8 +36,9 @@ class Target {
     return new Target(this.name, this.tokens, server);
   }
   async load(mode: 'insert' | 'select', clients: number): Promise<string> {
+    const selected = clients === 1 ? '"row_count":1' : 'row_count';
     const of = mode === 'insert' ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
-      : ['--table', 'bench.lookup', '--rows', '20000', '--expect', clients === 1 ? '"row_count":1' : 'row_count'];
+      : ['--table', 'bench.lookup', '--rows', '20000', '--expect', selected];
     return await run('kl_load', '--mode', mode, '--port', `${this.server.port}`, '--tokens', this.tokens,
       '--connections', `${clients}`, '--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`, ...of);
   }

@@ -229,7 +229,11 @@ static void start_polls(bool redis, unsigned ahead) {
         kl_bench_loop_add(
             &loop, &all[i].conn, redis ? connect_to_redis() : kl_bench_connect(port), redis ? take_reply : take_answer);
         for (unsigned k = 0; k < ahead; k++) {
-            (redis ? read_group : consume)(&all[i]);
+            if (redis) {
+                read_group(&all[i]);
+            } else {
+                consume(&all[i]);
+            }
         }
     }
 }

@@ -69,7 +69,8 @@ async function indexed(server: Server): Promise<void> {
   const make = embeddings(dim), root = server.root();
   await root.ok(`CREATE TABLE v.pages (id BIGINT PRIMARY KEY, embedding EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   for (let i = 0; i < rows; i += 250) {
-    await root.ok(`INSERT INTO v.pages VALUES ${Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${make()}]')`)}`);
+    const values = Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${make()}]')`);
+    await root.ok(`INSERT INTO v.pages VALUES ${values}`);
   }
   const begin = performance.now();
   // Build the index through kl_load, which has no client timeout.

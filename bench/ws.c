@@ -67,7 +67,12 @@ bool kl_bench_ws_parse(const char *in, size_t len, struct kl_bench_ws_frame *ret
         kl_bench_die("a fragmented or masked frame from the server");
     }
     uint64_t body = p[1];
-    size_t head = body == 126 ? 4 : body == 127 ? 10 : 2;
+    size_t head = 2;
+    if (body == 126) {
+        head = 4;
+    } else if (body == 127) {
+        head = 10;
+    }
     if (len < head) {
         return false;
     }

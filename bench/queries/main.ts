@@ -175,8 +175,11 @@ class Database {
     let found = theirs.error ? `PostgreSQL refuses it: ${theirs.error.M}` : difference(statement.sql, ours, theirs);
     if (manner === 'http' && !found) {
       const { error, results } = await client.sql(statement.sql, statement.values, this.namespace);
-      found = error ? `over HTTP: ${error.message}` :
-        results[0].row_count === theirs.rows.length ? undefined : `over HTTP: ${results[0].row_count} rows`;
+      if (error) {
+        found = `over HTTP: ${error.message}`;
+      } else {
+        found = results[0].row_count === theirs.rows.length ? undefined : `over HTTP: ${results[0].row_count} rows`;
+      }
     }
     return { name, statement, manner, archived: this.setting.archived, difference: found };
   }

@@ -27,7 +27,10 @@ const hasCliff = (x: Result) => x.work !== undefined && isCliff(...x.work);
 const growth = (x: Result, side: number) => x.ms![side] / x.tenthMs![side];
 const grows = (x: Result) => x.tenthMs && x.ms && growth(x, 0) > 3 && growth(x, 1) < 1.5;
 const rowsRatio = ({ work }: Result) => (work ? work[0].rows / (4 * work[1].rows + 1000) : 0);
-const figure = (n: number) => (Number.isFinite(n) ? n.toFixed(n < 10 ? 2 : 0) : '-');
+function figure(n: number): string {
+  if (!Number.isFinite(n)) return '-';
+  return n.toFixed(n < 10 ? 2 : 0);
+}
 
 function printTable(title: string, results: Result[], groupOf: (x: Result) => string): void {
   const line = (name: string, ...cells: unknown[]) =>
