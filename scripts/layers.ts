@@ -17,7 +17,8 @@ const MAX_CIRCLE = 3;
 const args = process.argv.slice(2);
 const build = args.includes("--build") ? args[args.indexOf("--build") + 1] : "build/release";
 const shown = args.includes("--all") ? Infinity : 40;
-const [steps, large] = args.includes("--allow") ? args[args.indexOf("--allow") + 1].split(",").map(Number) : [0, 0];
+const [steps, large] =
+    args.includes("--allow") ? args[args.indexOf("--allow") + 1].split(",").map(Number) : [0, 0];
 
 function listed(file: string, pattern: RegExp): string[] {
     return (existsSync(file) && readFileSync(file, "utf8").match(pattern)?.[1].trim().split(/\s+/)) || [];
@@ -35,8 +36,10 @@ const place = (file: string) =>
     places.get(dirname(file).split("/").slice(0, 3).join("/"));
 
 function files(folder: string): string[] {
-    return readdirSync(folder, { withFileTypes: true }).flatMap((e) =>
-        e.isDirectory() ? files(join(folder, e.name)) : /\.(c|h|def)$/.test(e.name) ? [join(folder, e.name)] : []);
+    return readdirSync(folder, { withFileTypes: true }).flatMap((e) => {
+        if (e.isDirectory()) return files(join(folder, e.name));
+        return /\.(c|h|def)$/.test(e.name) ? [join(folder, e.name)] : [];
+    });
 }
 
 // Functions that may be called from only one directory.

@@ -8,7 +8,8 @@ function splitType(type: string, sign: string): string[] {
   const parts = [''];
   let depth = 0;
   for (const c of type) {
-    depth += '{(<'.includes(c) ? 1 : '})>'.includes(c) ? -1 : 0;
+    if ('{(<'.includes(c)) depth++;
+    else if ('})>'.includes(c)) depth--;
     if (c === sign && depth === 0) parts.push('');
     else parts[parts.length - 1] += c;
   }
@@ -48,9 +49,10 @@ function schemaOf(type: string): Schema {
   if (values) {
     return { type: 'object', additionalProperties: schemaOf(values) };
   }
-  return type === 'unknown' ? {}
-    : /^[a-z]/.test(type) ? { type }
-    : { $ref: `#/components/schemas/${type}` };
+  if (type === 'unknown') {
+    return {};
+  }
+  return /^[a-z]/.test(type) ? { type } : { $ref: `#/components/schemas/${type}` };
 }
 
 const json = (type: string) => ({ 'application/json': { schema: schemaOf(type) } });
